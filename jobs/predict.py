@@ -17,6 +17,7 @@ from gblend.jobs.cli import MinDurationFlag, Positional, StrideFlag, main, print
 from gblend.jobs.terminal import Result, print_log
 from gblend.pipelines.annotations.events.videos import LABEL_STUDIO_RATE
 from gblend.pipelines.decoding.clip_types import DecodeLimits
+from gblend.pipelines.media.root import MediaRoot
 from gblend.pipelines.settings import is_clip_table
 from gblend.process.logs import log_engine
 from gblend.process.machine_limits import is_on_cluster
@@ -95,7 +96,7 @@ def predict(
     """
     # Not at the top, so that `--help` responds at once.
     from gblend.detection.event_writer import EventWriter, event_format
-    from gblend.inference.sources import UNUSED_RATE, find_sources, is_folder
+    from gblend.inference.sources import find_sources, is_folder, require_used_rate
     from gblend.jobs.predict_output import print_events, print_predictions
 
     if not run and files:
@@ -133,12 +134,13 @@ def predict(
             return print_predictions(
                 predictions, top=top, out=out and absolute(out), format=format, is_single=is_single
             )
-    sources, total = find_sources(given, follow_links=follow_links, frame_rate=frame_rate)
+    media = MediaRoot(follow_links=follow_links, frame_rate_hz=frame_rate)
+    sources, total = find_sources(given, media)
     require(0 < every < float("inf"), "stride_s", "a positive number of seconds", every)
     events_as = event_format(out, format, videos=total)
     refuse_unused(predict, "with --stride-s", top=top, clips=clips, crops=crops, videos=videos)
-    if frame_rate and events_as != "label-studio" and total and not any(each.frame_rate_hz for each in sources):
-        raise InputError(UNUSED_RATE)
+    if events_as != "label-studio" and total:
+        require_used_rate(media, sources)
     frame_rate = frame_rate or LABEL_STUDIO_RATE
     writer = EventWriter(out, format, videos=total, frame_rate=frame_rate) if out else None
     if format == "auto":

@@ -24,18 +24,20 @@ from gblend.pipelines.annotations.files import (
     explain_files,
     to_paths,
 )
-from gblend.pipelines.annotations.frame_folders import explain_frames, frame_rates
+from gblend.pipelines.annotations.frame_folders import explain_frames
+from gblend.pipelines.annotations.frame_rates import frame_rates
 from gblend.pipelines.annotations.labels import LABEL_SEPARATOR
 from gblend.pipelines.annotations.lengths import SourceLengths, length_notes
 from gblend.pipelines.annotations.match_files import match_files, similar_files, stems
 from gblend.pipelines.annotations.notes import LeftOutNote
 from gblend.pipelines.annotations.source_names import copy_note, leak_notes
-from gblend.pipelines.annotations.table import FIELDS, OWN_PREFIX
+from gblend.pipelines.annotations.table import FIELDS, OWN_PREFIX, check_bad_rows
 from gblend.pipelines.annotations.text_files import counted
-from gblend.pipelines.decoding.clip_types import IMAGE_EXTENSIONS
 from gblend.pipelines.manifest import repeated_rows
 from gblend.pipelines.manifest_report import ManifestReport
-from gblend.pipelines.settings import TENSOR_EXTENSIONS, is_table
+from gblend.pipelines.media.names import IMAGE_EXTENSIONS, is_table
+from gblend.pipelines.media.root import MediaRoot
+from gblend.pipelines.settings import TENSOR_EXTENSIONS
 from gblend.schemas.tables import AUDIO_REPLACES, AUDIO_URI, FRAME_RATE, SPLITS, manifest_schema, pc
 from gblend.schemas.task import Task
 
@@ -60,11 +62,9 @@ def find_conflicts(
             if first == repeat or position in conflicts:
                 continue
             first, repeat = (_with_class_names(value, tasks.get(name)) for value in (first, repeat))
-            source, line = table["source"][position].as_py(), table["line"][position].as_py()
-            conflicts[position] = BadRow(
-                source="" if source is None else annotations.sources[source],
-                line=line or 0,
-                reason=f"two rows share the clip id {clip_id[position].as_py()!r} but differ in {name}: "
+            conflicts[position] = annotations.bad_row(
+                position,
+                f"two rows share the clip id {clip_id[position].as_py()!r} but differ in {name}: "
                 f"{first!r} and {repeat!r}; ids are unique, and several labels of one clip go into one cell, "
                 f"separated by {LABEL_SEPARATOR!r}",
             )
@@ -119,15 +119,15 @@ def build_manifest(
     shared_videos: SharedVideos = "report",
     bad_rows: BadRows = "refuse",
     copies: Mapping[str, str] | None = None,
-    frame_rate: float | None = None,
+    media: MediaRoot | None = None,
     lengths: SourceLengths | None = None,
 ) -> tuple[pa.Table, ManifestReport]:
     """Return the manifest of all annotated clips whose file exists, and a report.
 
     The manifest keeps the order of the annotations. ``files`` are the paths of all files below the video root. The
     report lists clips that are shorter than a training window. ``copies`` are the result of
-    `gblend.pipelines.annotations.source_names.find_copies`: such files count as one source video. ``frame_rate``
-    applies to the folders of frames without an annotated rate. ``lengths`` are compared with the annotated lengths.
+    `MediaRoot.find_copies`: such files count as one source video. The frame rate of ``media`` applies to the folders of
+    frames without an annotated rate. ``lengths`` are compared with the annotated lengths.
 
     A row that repeats an earlier one exactly is left out. A row with the same clip id but other contents is a bad row.
     """
@@ -149,7 +149,13 @@ def build_manifest(
         raise InputError(str(next(iter(conflicts.values()))))
     unique = np.ones(table.num_rows, bool)
     unique[repeats] = False
+    rates_hz, bad_rates = frame_rates(annotations, uri, unique & exists, media or MediaRoot())
+    unique[list(bad_rates)] = False
     kept = np.flatnonzero(unique & exists)
+    if bad_rates:
+        check_bad_rows([*bad_rates.values()], sources=annotations.sources, has_good=len(kept) > 0, bad_rows=bad_rows)
+    rates = pa.array(rates_hz[kept], from_pandas=True)  # NaN becomes null.
+    del rates_hz
     source = _replace_copies(uri, copies or {})
     splits_by_video = videos_in_several_splits(table, source, unique)
     release_memory()
@@ -180,7 +186,6 @@ def build_manifest(
         manifest = manifest.append_column(AUDIO_URI, paths.take(pa.array(audio.position, mask=~has_audio)))
         replaces = pa.array(np.full(len(kept), audio.replace_track), mask=~has_audio)
         manifest = manifest.append_column(AUDIO_REPLACES, replaces)
-    rates = frame_rates(annotations, kept, kept_uri, frame_rate)
     if rates.null_count < len(rates):
         manifest = manifest.append_column(FRAME_RATE, rates)
     source_notes = length_notes(annotations, kept, kept_uri, rates, lengths or SourceLengths())
@@ -198,7 +203,7 @@ def build_manifest(
         duplicates=(*annotations.duplicates, *duplicates),
         ignored=_sorted_names(paths.filter(pa.array(unused))),
         other_files=count_other_files(paths.filter(pa.array(~used & ~unused))),
-        bad=(*annotations.bad, *conflicts.values()),
+        bad=(*annotations.bad, *conflicts.values(), *bad_rates.values()),
         window_s=window_s,
         short=tuple(kept_id.filter(pa.array(length_s < window_s)).to_pylist()),
         ambiguous=ambiguous,

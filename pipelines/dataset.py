@@ -13,11 +13,10 @@ from contextlib import AbstractContextManager, ExitStack, nullcontext
 from dataclasses import replace
 
 from gblend.errors import InputError
-from gblend.pipelines.decoding.local_media import no_root_text
 from gblend.pipelines.engines import Engine, open_engine
 from gblend.pipelines.job_estimate import JobEstimate, estimate_job
 from gblend.pipelines.manifest import CheckedManifest, read_manifest
-from gblend.pipelines.settings import TENSOR_EXTENSIONS, PreprocessConfig, PreprocessSummary, is_table
+from gblend.pipelines.settings import TENSOR_EXTENSIONS, PreprocessConfig, PreprocessSummary
 from gblend.pipelines.shards.dataset_plan import (
     ChangedDatasetError,
     DatasetPlan,
@@ -37,7 +36,7 @@ from gblend.process.machine_limits import count_cores, is_on_cluster
 from gblend.process.system import require_unix
 from gblend.schemas.features import FORMAT_VERSION, STORED_MODALITIES, FeatureSpec, FlowSpec, StoredModality
 from gblend.schemas.tables import pc
-from gblend.storage.files import Store, is_local
+from gblend.storage.files import Store
 from gblend.storage.job_log import save_log
 from gblend.storage.outputs import claim_output
 
@@ -98,9 +97,7 @@ def _preprocess(
             if is_on_cluster() and job_config.features.wants_gpu and not by_gpus:
                 logger.info("preprocess: no GPU is known on this cluster, so CPUs compute the flow")
             estimate = (
-                None
-                if is_table(config.videos)
-                else estimate_job(dataset_plan, engine.cpu_features, downloads=downloads)
+                None if config.media.is_table else estimate_job(dataset_plan, engine.cpu_features, downloads=downloads)
             )
             work_s = 0.0
             if estimate is not None:
@@ -147,8 +144,8 @@ def _plan(config: PreprocessConfig) -> DatasetPlan:
     manifest = read_manifest(config.manifest, videos=config.videos)
     config = _with_kind_of_files(config, manifest)
     # A web server need not list its directories to send their files.
-    if not (is_table(config.videos) or (root := Store(config.videos)).is_web or root.is_directory()):
-        raise FileNotFoundError(no_root_text(root))
+    if not (config.media.is_table or (root := Store(config.videos)).is_web or root.is_directory()):
+        raise config.media.not_found_error()
     dataset_plan = plan_dataset(manifest, config)
     work = Counter(plan.work for plan in dataset_plan.shards)
     more = f", {work['extend']} to get more modalities" if work["extend"] else ""
@@ -185,7 +182,7 @@ def _with_kind_of_files(config: PreprocessConfig, manifest: CheckedManifest) -> 
     """Return the settings without modalities to compute if the manifest names files of tensors."""
     endings = pc.utf8_lower(manifest.table["uri"])
     tensors = pc.or_(*(pc.ends_with(endings, extension) for extension in TENSOR_EXTENSIONS))
-    if is_table(config.videos):
+    if config.media.is_table:
         tensors = pc.is_valid(endings)
     if not pc.any(tensors).as_py():
         if not config.features.modalities:
@@ -212,7 +209,7 @@ def _write_missing(
     known = set() if dataset_plan.info is None else {shard.name for shard in dataset_plan.info.shards}
     # The largest first, so that the job does not end with all cores waiting for one of them.
     ordered, shared_sources = largest_first(dataset_plan.todo, manifest), {}
-    if config.features.modalities and not is_local(config.videos):
+    if config.features.modalities and not config.media.is_local:
         groups = group_by_source(ordered, manifest)
         ordered = [plan for group in groups.values() for plan in group]
         shared_sources = {plan.name: source for source, group in groups.items() if len(group) > 1 for plan in group}

@@ -13,7 +13,7 @@ from itertools import islice
 from typing import Protocol, runtime_checkable
 
 from gblend.pipelines.decoding.subprocess_client import DecoderClient, shared_decoder
-from gblend.pipelines.settings import PreprocessConfig, is_table
+from gblend.pipelines.settings import PreprocessConfig
 from gblend.pipelines.shards.finished_shards import FinishedShard
 from gblend.pipelines.shards.shard_task import DECODERS_PER_GPU, ShardTask, group_tasks, hold_source, write_task
 from gblend.process.logs import log_engine
@@ -52,7 +52,7 @@ def uses_ray() -> bool:
 def open_engine(config: PreprocessConfig, *, cluster: Callable[[], AbstractContextManager[object]]) -> Iterator[Engine]:
     """Provide the engine for a job. ``cluster`` connects to a Ray cluster, and is called only if Ray is needed."""
     cores, features = count_cores(), config.features
-    if is_table(config.videos):  # It is read once, by one process.
+    if config.media.is_table:  # It is read once, by one process.
         log_engine("preprocess", "this process")
         with LocalEngine(features, threads=1) as engine:
             yield engine

@@ -30,7 +30,6 @@ from gblend.process.durations import duration_text
 from gblend.process.machine_limits import is_on_cluster
 from gblend.schemas.features import FeatureSpec
 from gblend.schemas.tables import pc
-from gblend.storage.files import is_local
 from gblend.storage.scratch import process_scratch
 
 MAX_TRIED = 8
@@ -136,7 +135,7 @@ def estimate_job(
     chosen = _choose(positions, manifest.table["uri"], seed=rows_hash(manifest.table.slice(0, 1)))
     if downloads is not None and not is_on_cluster() and pc.count_distinct(manifest.table["uri"]).as_py() < FEW_SOURCES:
         for position in chosen:
-            downloads.enter_context(keep_download(config.videos, manifest.table["uri"][position].as_py()))
+            downloads.enter_context(keep_download(config.media.entry(manifest.table["uri"][position].as_py())))
     tried: list[tuple[float, float, str]] = []
     end_s = time.monotonic() + MAX_TRY_S
     while len(tried) < len(chosen) and time.monotonic() < end_s:
@@ -163,7 +162,7 @@ def _positions_to_decode(plan: ShardPlan) -> Int[np.ndarray, " rows"]:
 def _longest_task_ms(dataset_plan: DatasetPlan, lengths_ms: Int[np.ndarray, " rows"]) -> int:
     """Return the length of the clips of the longest task: a shard or, on Ray, all shards of a remote video."""
     tasks = [[plan] for plan in dataset_plan.todo]
-    if uses_ray() and not is_local(dataset_plan.config.videos):
+    if uses_ray() and not dataset_plan.config.media.is_local:
         tasks = group_by_source(dataset_plan.todo, dataset_plan.manifest).values()
     return max(sum(int(lengths_ms[plan.positions[plan.positions >= 0]].sum()) for plan in task) for task in tasks)
 
@@ -175,10 +174,10 @@ def _try_clip(row: pa.Table, config: PreprocessConfig, *, clips_of_source: int) 
     """
     with (
         tempfile.TemporaryDirectory(dir=process_scratch()) as out,
-        hold_download(config.videos, row["uri"][0].as_py()) as download,
+        hold_download(config.media.entry(row["uri"][0].as_py())) as download,
     ):
         start_s = time.monotonic()
-        if config.features.modalities and not is_local(config.videos):
+        if config.features.modalities and not config.media.is_local:
             with suppress(DecodeError):  # `write_shard` tries again, and has the reason in its ledger.
                 download.fetch(config.limits)
                 if audio := audio_file(row.to_pylist()[0]):

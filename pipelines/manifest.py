@@ -14,7 +14,7 @@ import pyarrow.parquet as pq
 
 from gblend.aliases import old_names
 from gblend.errors import InputError
-from gblend.pipelines.settings import is_table
+from gblend.pipelines.media.names import are_frame_folders, is_table
 from gblend.schemas.checks import require_columns
 from gblend.schemas.tables import (
     AUDIO_URI,
@@ -152,7 +152,7 @@ def check_manifest(table: pa.Table, *, what: str, are_paths: bool = True) -> Che
         rate_hz, (lowest, highest) = table[FRAME_RATE], FRAME_RATES_HZ
         is_rate = pc.and_(pc.greater_equal(rate_hz, lowest), pc.less_equal(rate_hz, highest))
         _refuse_rows(table, pc.invert(is_rate), what, f"has a {FRAME_RATE} that is not in [{lowest:g}, {highest:g}]")
-        of_file = pc.and_not(pc.is_valid(rate_hz), pc.ends_with(table["uri"], "/"))
+        of_file = pc.and_not(pc.is_valid(rate_hz), are_frame_folders(table["uri"]))
         _refuse_rows(table, of_file, what, f"has a {FRAME_RATE}; end the uri of a folder of frames with a slash")
     for task in tasks:
         _check_labels(table, task, what)

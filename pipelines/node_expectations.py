@@ -9,9 +9,7 @@ from functools import partial
 from importlib.metadata import distributions
 from importlib.util import find_spec
 
-from gblend.pipelines.decoding.frame_names import find_frames, is_frame_folder
-from gblend.pipelines.decoding.local_media import remote_files
-from gblend.pipelines.shards.media_digests import digest_media
+from gblend.pipelines.media.root import MediaEntry, MediaRoot
 from gblend.process.node_check import INSTALL, Expectation, expect, expect_gblend
 from gblend.storage.files import Store
 from gblend.storage.outputs import find_claim, held_claims
@@ -67,8 +65,8 @@ def _describe_file(path: str) -> str | None:
     store = Store(path)
     if store.is_local:
         folder, name = os.path.split(store.root)
-        digest = digest_media(folder, [name], follow_links=True, only_samples=True).get(name)
-        return digest and f"checksum {digest}"
+        digest = MediaRoot(url=folder, follow_links=True).digests([name], only_samples=True).get(name)
+        return None if digest is None else f"checksum {digest}"
     try:
         size = store.size("")
     except ObjectError:  # If this object is denied to the driver too, no node is the cause.
@@ -76,10 +74,9 @@ def _describe_file(path: str) -> str | None:
     return None if size is None else f"{size} bytes"
 
 
-def expect_media_store(root: str, uri: str) -> list[Expectation]:
-    """Expect access to a remote root, by one of its files. Otherwise a node's missing rights would fail clips."""
-    if not uri or Store(root).is_local or "::" in root or ".." in uri.split("/"):
+def expect_media_store(entry: MediaEntry | None) -> list[Expectation]:
+    """Expect access to a remote root, by one of its entries. Otherwise a node's missing rights would fail clips."""
+    if entry is None or not entry.uri or entry.root.is_local or "::" in entry.root.url or ".." in entry.uri.split("/"):
         return []
-    if is_frame_folder(uri):
-        uri += next((name for _, name in find_frames(remote_files(Store(root), uri)).frames), "")
-    return expect_file(f"{root}/{uri}", role="the media file")
+    files = entry.files()
+    return expect_file(f"{entry.root.url}/{files[0]}", role="the media file") if files else []

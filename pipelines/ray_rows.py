@@ -31,9 +31,10 @@ from ray.exceptions import RayError
 from ray.util.scheduling_strategies import NodeAffinitySchedulingStrategy
 
 from gblend.errors import InputError, JobError
+from gblend.pipelines.media.digests import Digest
+from gblend.pipelines.media.root import MediaRoot
 from gblend.pipelines.node_expectations import COPY
 from gblend.pipelines.row_attempts import Attempts
-from gblend.pipelines.shards.media_digests import digest_media, of_samples
 from gblend.process.durations import LINE_EVERY_S
 from gblend.process.logs import PROGRESS
 from gblend.process.machine_limits import GPU_LABEL, can_add_nodes, read_node_limits, within_cpu_limit
@@ -100,7 +101,7 @@ def _is_node_alive() -> bool:
     return any(node["Alive"] for node in ray.nodes() if node["NodeID"] == node_id)
 
 
-def require_same_media(attempts: Any, media: Mapping[str, Mapping[str, str]]) -> None:
+def require_same_media(attempts: Any, media: Mapping[MediaRoot, Mapping[str, Digest]]) -> None:
     """Raise `InputError` unless this node has the local files of a row. ``media`` has their digests by root and path.
 
     A step calls this before the row, and again if clips have failed, because the node may have lost a mount meanwhile.
@@ -109,14 +110,14 @@ def require_same_media(attempts: Any, media: Mapping[str, Mapping[str, str]]) ->
     for root, planned in media.items():
         if not planned:
             continue
-        # The driver has left out what links may not reach. Many rows may share a long file, so none reads it whole.
-        here = digest_media(root, planned, follow_links=True, only_samples=True)
-        others = [uri for uri, digest in planned.items() if here.get(uri) != of_samples(digest)]
+        # Many rows may share a long file, so none reads it whole.
+        here = root.digests(planned, only_samples=True)
+        others = [uri for uri, digest in planned.items() if here.get(uri) != digest.of_samples()]
         # A file that has changed for the driver too is no fault of this node.
         for uri, digest in cast(Any, ray.get(attempts.digest.remote(root, others))).items() if others else ():
             if here.get(uri) != digest:
                 value = f"checksum {here[uri]}" if uri in here else None
-                raise InputError(mismatch_text(f"the media file {root}/{uri}", value, digest, COPY))
+                raise InputError(mismatch_text(f"the media file {root.url}/{uri}", value, str(digest), COPY))
 
 
 def cpu_nodes_only() -> dict[str, str]:

@@ -26,6 +26,7 @@ from ray.data import TaskPoolStrategy
 
 from gblend.errors import GblendError
 from gblend.pipelines.decoding.subprocess_client import shared_decoder
+from gblend.pipelines.media.digests import Digest
 from gblend.pipelines.node_expectations import (
     expect_file,
     expect_job,
@@ -59,7 +60,7 @@ from gblend.process.node_check import checked_actor, checked_task
 from gblend.schemas.features import FeatureSpec
 from gblend.schemas.layout import DONE_FILE, ShardDone
 from gblend.schemas.tables import AUDIO_URI
-from gblend.storage.files import Store, is_local
+from gblend.storage.files import Store
 from gblend.storage.outputs import claim_of
 
 Row = dict[str, Any]
@@ -88,12 +89,12 @@ class RayEngine:
 
         Closing the generator ends the tasks.
         """
-        remaining, claim, has_paths = iter(tasks), claim_of(config.out), is_local(config.videos)
+        remaining, claim, has_paths = iter(tasks), claim_of(config.out), config.media.is_local
         if (first := next(remaining, None)) is None:
             return
         groups = group_tasks(chain([first], remaining))
         rows = [_to_row(source, group, with_digests=has_paths) for source, group in groups]
-        expected = expect_job() + expect_media_store(config.videos, next(iter(first.digests), ""))
+        expected = expect_job() + expect_media_store(next(map(config.media.entry, first.digests), None))
         with_flow = expected
         if self.features.wants_gpu:
             weights = expect_file(config.features.flow.raft_weights, role="the weights")
@@ -158,7 +159,7 @@ def _to_row(source: str, tasks: Iterable[ShardTask], *, with_digests: bool) -> R
 
 def _own_digests(task: ShardTask) -> dict[str, str]:
     uris = (uri for name in ("uri", AUDIO_URI) if name in task.rows.column_names for uri in task.rows[name].to_pylist())
-    return {uri: task.digests[uri] for uri in uris if uri in task.digests}
+    return {uri: str(task.digests[uri]) for uri in uris if uri in task.digests}
 
 
 def write_shard(row: Row, config: PreprocessConfig, attempts: Any, claim: str | None) -> Iterator[Row]:
@@ -171,11 +172,12 @@ def write_shard(row: Row, config: PreprocessConfig, attempts: Any, claim: str | 
     error: str | None = row.get("error")
     with hold_source(row["source"], config):
         for values in from_bytes(row["tasks"]).to_pylist():
-            task = ShardTask(**{**values, "rows": from_bytes(values["rows"]), "digests": json.loads(values["digests"])})
+            digests = {uri: Digest.parse(text) for uri, text in json.loads(values["digests"]).items()}
+            task = ShardTask(**{**values, "rows": from_bytes(values["rows"]), "digests": digests})
             result = {"name": task.name, "ledger": b"", "done": ""}
             if error is None:
                 try:
-                    require_same_media(attempts, {config.videos: task.digests})
+                    require_same_media(attempts, {config.media: task.digests})
                     with attempt_row(attempts, task.name, claim=claim):
                         shard = write_task(task, config)
                         if shard.done.failed:
@@ -194,7 +196,7 @@ def write_shard(row: Row, config: PreprocessConfig, attempts: Any, claim: str | 
 def _require_media_still_there(task: ShardTask, config: PreprocessConfig, attempts: Any) -> None:
     """Withdraw a new shard if this node has lost its media meanwhile. The next job would keep its failed clips."""
     try:
-        require_same_media(attempts, {config.videos: task.digests})
+        require_same_media(attempts, {config.media: task.digests})
     except GblendError:
         if not task.in_dataset:  # Otherwise it has readers.
             Store(config.out).remove(f"{task.name}/{DONE_FILE}")

@@ -1,6 +1,11 @@
 """The actor that counts attempts. Every row waits for its start, so it is apart from the modules that need Ray Data."""
 
 from collections import Counter, defaultdict
+from typing import TYPE_CHECKING
+
+if TYPE_CHECKING:  # Few jobs ask for digests.
+    import gblend.pipelines.media.digests
+    import gblend.pipelines.media.root
 
 
 class Attempts:
@@ -23,8 +28,8 @@ class Attempts:
         """Count from 0 again, after an attempt has succeeded."""
         del self._begun[name]
 
-    def digest(self, root: str, uris: list[str]) -> dict[str, str]:
+    def digest(
+        self, root: "gblend.pipelines.media.root.MediaRoot", uris: list[str]
+    ) -> dict[str, "gblend.pipelines.media.digests.Digest"]:
         """Return the digests that some media files have now, on the driver's node."""
-        from gblend.pipelines.shards.media_digests import digest_media  # Only here, because few jobs ask.
-
-        return digest_media(root, uris, follow_links=True, only_samples=True)
+        return root.digests(uris, only_samples=True)

@@ -5,27 +5,18 @@ from typing import Literal
 
 from gblend.errors import InputError
 from gblend.pipelines.decoding.clip_types import DecodeLimits
+from gblend.pipelines.media.names import is_table
+from gblend.pipelines.media.root import MediaRoot
 from gblend.schemas.features import FeatureSpec
 from gblend.storage.urls import check_url, hide_signature
 
 TENSOR_EXTENSIONS = (".npz", ".npy")
 """Extensions of files with the features of a clip."""
 
-TABLE_EXTENSIONS = (".parquet", ".feather", ".arrow", ".csv", ".tsv")
-
 
 def is_clip_table(path: str) -> bool:
     """Whether a file may list clips, by its name."""
     return is_table(path) or hide_signature(path).lower().endswith((".json", ".jsonl", ".ndjson"))
-
-
-def is_table(root: str) -> bool:
-    """Whether the root of a dataset is a table of features instead of a directory.
-
-    >>> is_table("s3://b/features.parquet"), is_table("videos")
-    (True, False)
-    """
-    return hide_signature(root).lower().endswith(TABLE_EXTENSIONS)
 
 
 @dataclass(frozen=True, kw_only=True, slots=True)
@@ -61,6 +52,11 @@ class PreprocessConfig:
             raise InputError(f"max_error_rate must be in [0, 1], got {self.max_error_rate}")
         if self.clips_per_shard is not None and self.clips_per_shard < 1:
             raise InputError(f"clips_per_shard must be at least 1, got {self.clips_per_shard}")
+
+    @property
+    def media(self) -> MediaRoot:
+        """The video root with its rules. Frame rates are in the manifest."""
+        return MediaRoot(url=self.videos, follow_links=self.follow_links)
 
 
 @dataclass(frozen=True, kw_only=True, slots=True)

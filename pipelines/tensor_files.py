@@ -20,7 +20,7 @@ from jaxtyping import Float32, Int
 from gblend.errors import InputError
 from gblend.pipelines.decoding.clip_types import DecodeLimits
 from gblend.pipelines.decoding.errors import DecodeError, TooLargeError, UnreadableError
-from gblend.pipelines.decoding.local_media import local_media
+from gblend.pipelines.media.root import MediaEntry, MediaRoot
 from gblend.schemas.tensor import TensorForm, is_custom_name
 from gblend.storage.files import Store
 
@@ -73,13 +73,13 @@ def modality_name(array: str) -> str:
 class TensorFiles:
     """A directory with a file of tensors for each clip. It has the methods of `gblend.pipelines.feature_table`."""
 
-    def __init__(self, root: str, limits: DecodeLimits, *, follow_links: bool = False) -> None:
-        self._root, self._limits, self._follow_links = root, limits, follow_links
+    def __init__(self, root: MediaRoot, limits: DecodeLimits) -> None:
+        self._root, self._limits = root, limits
         self._shapes: dict[str, tuple[int, ...]] = {}
 
     def clip_bytes(self, clips: pa.ChunkedArray) -> float:
         """Return about how large the file of a clip is, from a few of them."""
-        store, chosen = Store(self._root), np.unique(np.linspace(0, len(clips) - 1, 8, dtype=np.int64))
+        store, chosen = Store(self._root.url), np.unique(np.linspace(0, len(clips) - 1, 8, dtype=np.int64))
         sizes = [store.size(uri) for uri in clips.take(chosen).to_pylist()]
         return float(np.mean([size for size in sizes if size] or [1]))
 
@@ -88,7 +88,7 @@ class TensorFiles:
         errors, notes, shapes = dict[int, DecodeError](), dict[int, str](), dict[int, dict[str, tuple[int, ...]]]()
         for position, uri in enumerate(clips):
             try:
-                tensors, left_out = read_tensors_of_clip(self._root, uri, self._limits, follow_links=self._follow_links)
+                tensors, left_out = read_tensors_of_clip(self._root.entry(uri), self._limits)
             except DecodeError as error:
                 errors[position] = error
                 continue
@@ -110,7 +110,7 @@ class TensorFiles:
         """Yield the tensors of neighbouring clips by modality, with the positions of these clips: one at a time."""
         for position, uri in enumerate(clips):
             try:
-                tensors, _ = read_tensors_of_clip(self._root, uri, self._limits, follow_links=self._follow_links)
+                tensors, _ = read_tensors_of_clip(self._root.entry(uri), self._limits)
             except DecodeError as error:
                 raise InputError(f"{uri} changed while it was read ({error}); run the job again") from None
             forms = {name: TensorForm.of(tensor.shape) for name, tensor in tensors.items()}
@@ -138,9 +138,7 @@ def other_form_text(name: str, shape: tuple[int, ...], other: tuple[int, ...]) -
     return f"{text}; all clips need the same one but for the time, the first axis"
 
 
-def read_tensors_of_clip(
-    videos: str, uri: str, limits: DecodeLimits, *, follow_links: bool = False
-) -> tuple[dict[str, np.ndarray], list[str]]:
+def read_tensors_of_clip(source: MediaEntry, limits: DecodeLimits) -> tuple[dict[str, np.ndarray], list[str]]:
     """Return the tensors in a file as float32, by modality, and the names of the arrays that are left out.
 
     Text, single whole numbers and arrays with names such as ``label`` say what people know about a clip. A model that
@@ -149,8 +147,8 @@ def read_tensors_of_clip(
     # Imported here, because processes that decode videos do not need it.
     from gblend.pipelines.annotations.column_names import is_annotation
 
-    most_bytes = int(limits.max_memory_gib * 2**30)
-    with local_media(videos, uri, max_bytes=most_bytes, follow_links=follow_links) as path, open(path, "rb") as file:
+    uri, most_bytes = source.uri, int(limits.max_memory_gib * 2**30)
+    with source.on_disk(max_bytes=most_bytes) as path, open(path, "rb") as file:
         start = file.read(100)
         file.seek(0)
         try:

@@ -30,6 +30,7 @@ from gblend.pipelines.decoding.clip_types import ClipRequest, DecodeJob, Encoded
 from gblend.pipelines.decoding.decode_frames import decode_clips
 from gblend.pipelines.decoding.pair_sampler import PairRequest
 from gblend.pipelines.features.make_clips import make_clips
+from gblend.pipelines.media.root import MediaRoot
 from gblend.schemas.features import FeatureSpec, RgbSpec
 
 PHONE = Camera(name="H.264 1080p", mbit_per_s=17)
@@ -74,8 +75,10 @@ def decode_by_torchcodec(path: Path, frames: Sequence[int]) -> None:
 
 def store(path: Path, features: FeatureSpec) -> EncodedClip:
     """Do all that `preprocess` does for a clip."""
-    request = SourceRequest(uri=path.name, clips=(WHOLE,), modalities=features.modalities)
-    (result,) = make_clips(request, DecodeJob(videos=str(path.parent), features=features))
+    request = SourceRequest(
+        entry=MediaRoot(url=str(path.parent)).entry(path.name), clips=(WHOLE,), modalities=features.modalities
+    )
+    (result,) = make_clips(request, DecodeJob(features=features))
     assert isinstance(result.outcome, EncodedClip), result.outcome
     return result.outcome
 

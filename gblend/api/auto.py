@@ -29,6 +29,7 @@ from gblend.embedding.presets import PRESETS, Preset, choose_encoders, with_opti
 from gblend.embedding.video_models import usual_frames
 from gblend.errors import InputError
 from gblend.methods.average import Average
+from gblend.pipelines.media.root import MediaRoot
 from gblend.process.fork_server import fork_server
 from gblend.process.logs import EPOCHS, RESULT, RUN_NOTES, muted
 from gblend.recipes import features
@@ -40,7 +41,7 @@ from gblend.runs.finished_runs import read_run
 from gblend.schemas.checks import require_one_of
 from gblend.schemas.run import AUTO_DATA, REPORT_FILE
 from gblend.storage.outputs import claim_output
-from gblend.storage.paths import PathLike, absolute
+from gblend.storage.paths import PathLike, absolute, path_text
 from gblend.workers.cross_validation import all_clips
 
 logger = logging.getLogger(__name__)
@@ -127,6 +128,7 @@ def auto(
         )
     if isinstance(source, Dataset) and frame_rate is not None:
         raise InputError("frame_rate is for folders of frames, and a Dataset is decoded already; leave it out")
+    media = MediaRoot(url=path_text(videos or ""), follow_links=follow_links, frame_rate_hz=frame_rate)
     chosen = choose_encoders(preset or "fast", visual=visual_encoder, audio=audio)
     started = started_settings(root, chosen, is_chosen=is_chosen)
     encoders = started.encoders
@@ -138,36 +140,36 @@ def auto(
         require_device(device, may_be_remote=True)
     repeated = [] if measure_by == "auto" else ["--measure-by", measure_by]
     repeated += [] if max_error_rate == MAX_ERROR_RATE else ["--max-error-rate", f"{max_error_rate:g}"]
-    repeated += [*["--follow-links"] * follow_links, *["--no-images"] * (not images), "--no-compare"]
+    if follow_links:
+        repeated.append("--follow-links")
+    if not images:
+        repeated.append("--no-images")
+    repeated.append("--no-compare")
     # The notes of runs are about side runs and drawn splits. The score has its own warnings.
     with claim_output(root), muted(RUN_NOTES), muted(EPOCHS):
         if isinstance(source, Dataset):
-            dataset, data, videos, used = source, source.path, "", {}
+            dataset, data, used = source, source.path, {}
             unread = f"The labels are the Dataset's, so corrections in {HELD_OUT_FILE} count only if it has them."
             notes = [unread] if is_table_edited(root) else []
         else:
-            manifest = list_clips(
-                source, videos, groups=groups, out=out, follow_links=follow_links, frame_rate=frame_rate
-            )
-            data, videos = f"{out}/{AUTO_DATA}", manifest.videos
-            read = partial(read_source, videos=videos, groups="", follow_links=follow_links)
+            manifest = list_clips(source, media, groups=groups, out=out)
+            data, media = f"{out}/{AUTO_DATA}", media.of_manifest(manifest.videos)
+            read = partial(read_source, media=media, groups="")
             notes = check_corrections(root, source, manifest.table, lambda path: read(path)[0].table)
             fork_server()
             settings = update_settings(root, encoders=encoders, loops_audio=started.loops_audio)
-            dataset = embedded_dataset(
-                manifest, settings, out=out, device=device, max_error_rate=max_error_rate, follow_links=follow_links
-            )
-            update_settings(root, videos=videos)
+            dataset = embedded_dataset(manifest, media, settings, out=out, device=device, max_error_rate=max_error_rate)
+            update_settings(root, videos=media.url)
             used = {name: by for name, by in encoders.items() if name in dataset.modalities}
-            notes += notes_on_files(manifest.report, manifest.tasks, data=dataset.path, videos=videos)
+            notes += notes_on_files(manifest.report, manifest.tasks, data=dataset.path, videos=media.url)
         training = _prepare(dataset, data=data, out=out, measure_by=measure_by, encoders=used)
-        checks = check_clips(training.clips, data=dataset.path, videos=videos, follow_links=follow_links)
+        checks = check_clips(training.clips, data=dataset.path, media=media)
         notes += checks.notes
         scores, parts = _train(training, checks, notes)
         model = load_run(f"{root}/{MODEL}")
         command = model.use_command(directory=f"{out}/{MODEL}", data=dataset.path)
         shown: dict[str, Any] = {"encoders": used, "notes": notes, "command": command, "flags": repeated}
-        page = write_review(dataset.path, parts, scores, out=out, videos=videos, images=images, **shown)
+        page = write_review(dataset.path, parts, scores, out=out, videos=media.url, images=images, **shown)
         return AutoResult(
             model=model,
             comparison=_compare(training, page) if compare else None,

@@ -31,12 +31,13 @@ from gblend.pipelines.annotations.notes import LeftOutNote, SplitNote
 from gblend.pipelines.annotations.table import BadRowsError
 from gblend.pipelines.decoding.clip_types import SPARSE_LIMITS, DecodeLimits
 from gblend.pipelines.manifest import DrawnSplits
-from gblend.pipelines.settings import TENSOR_EXTENSIONS, is_table
+from gblend.pipelines.media.root import MediaRoot
+from gblend.pipelines.settings import TENSOR_EXTENSIONS
 from gblend.process.logs import muted
 from gblend.schemas.run import AUTO_DATA
 from gblend.storage.dataset_files import find_dataset_info, read_dataset_info, read_ledger
 from gblend.storage.files import exists, is_directory
-from gblend.storage.paths import PathLike, absolute, path_text
+from gblend.storage.paths import absolute, path_text
 
 logger = logging.getLogger(__name__)
 
@@ -57,37 +58,32 @@ def log_command(*words: str) -> None:
 
 
 def read_source(
-    source: Any,
-    videos: PathLike | None,
-    *,
-    groups: str,
-    follow_links: bool,
-    frame_rate: float | None = None,
-    val: float = FRACTION,
-    file: str = "",
+    source: Any, media: MediaRoot, *, groups: str, val: float = FRACTION, file: str = ""
 ) -> tuple[Manifest, list[str]]:
-    """Return the manifest of a folder or a table, and the command that writes it to ``file``. It logs nothing."""
+    """Return the manifest of a folder or a table, and the command that writes it to ``file``. It logs nothing.
+
+    ``media`` has a URL if the user gave the root of a table.
+    """
     path = path_text(source) if isinstance(source, str | os.PathLike) else None
-    flags = ["--out", file or MANIFEST_FILE, *(["--follow-links"] if follow_links else [])]
-    options: dict[str, Any] = {"out": file, "val": val, "test": FRACTION, "follow_links": follow_links}
-    if frame_rate is not None:
-        flags, options = [*flags, "--frame-rate", f"{frame_rate}"], {**options, "frame_rate": frame_rate}
+    flags = ["--out", file or MANIFEST_FILE, *media.flags()]
+    options: dict[str, Any] = {"out": file, "val": val, "test": FRACTION}
+    options |= {"follow_links": media.follow_links, "frame_rate": media.frame_rate_hz}
     if path is not None and not exists(absolute(path)):
         raise InputError(f"{path} does not exist; give a folder with a folder for each class, or a table of clips")
     if path is not None and is_directory(absolute(path)):
-        if videos:
+        if media.url:
             raise InputError(f"--videos is for a table, and {path} is a folder; leave it out")
         words = ["manifest", "folder", "--videos", path, *flags, *(["--groups", groups] if groups else [])]
         with muted(Manifest.__module__):
             return Manifest.from_folder(path, groups=groups or "names", **options), words
     if groups:
         raise InputError("--groups is for a folder; in a table, name the groups in a column 'group'")
-    if not videos and path is None:
+    if not media.url and path is None:
         raise InputError(
             "videos= must name the root directory of the media files, because the table is no file; for features "
             "in memory, pass gblend.Dataset.from_arrays(...)"
         )
-    root = path_text(videos or root_of_table(path or ""))
+    root = path_text(media.url or root_of_table(path or ""))
     words = ["manifest", "csv", "--annotations", path or "TABLE", "--videos", root, *flags]
     words += ["--val", f"{val}", "--test", f"{FRACTION}"]
     try:
@@ -97,14 +93,10 @@ def read_source(
         raise InputError(f"{error}; --bad-rows is a flag of `{shlex.join(['gblend', *words])}`") from error
 
 
-def list_clips(
-    source: Any, videos: PathLike | None, *, groups: str, out: str, follow_links: bool, frame_rate: float | None = None
-) -> Manifest:
+def list_clips(source: Any, media: MediaRoot, *, groups: str, out: str) -> Manifest:
     """Write the manifest of a folder or a table."""
     file = f"{out}/{MANIFEST_FILE}"
-    manifest, command = read_source(
-        source, videos, groups=groups, follow_links=follow_links, frame_rate=frame_rate, file=file
-    )
+    manifest, command = read_source(source, media, groups=groups, file=file)
     log_command(*command)
     table, report = manifest.table, manifest.report
     assert report is not None, "it was not loaded"
@@ -130,21 +122,21 @@ def list_clips(
 
 
 def embedded_dataset(
-    manifest: Manifest, settings: AutoSettings, *, out: str, device: Device, max_error_rate: float, follow_links: bool
+    manifest: Manifest, media: MediaRoot, settings: AutoSettings, *, out: str, device: Device, max_error_rate: float
 ) -> Dataset:
     """Return the dataset with embeddings of the media that its clips have.
 
     Files that have changed are read again.
     """
     data, uris = f"{out}/{AUTO_DATA}", manifest.table["uri"]
-    require_same_collection(uris.to_pylist(), videos=manifest.videos, data=data, follow_links=follow_links)
+    require_same_collection(uris.to_pylist(), media, data=data)
     places = ["--manifest", f"{out}/{MANIFEST_FILE}", "--videos", manifest.videos, "--out", data, *REDO]
     places += [] if max_error_rate == MAX_ERROR_RATE else ["--max-error-rate", f"{max_error_rate:g}"]
-    places += ["--follow-links"] if follow_links else []
+    places += media.flags()
     write = partial(
-        preprocess, manifest, out=data, max_error_rate=max_error_rate, on_change="redo", follow_links=follow_links
+        preprocess, manifest, out=data, max_error_rate=max_error_rate, on_change="redo", follow_links=media.follow_links
     )
-    if is_table(manifest.videos) or are_media(uris, TENSOR_EXTENSIONS).any():
+    if media.is_table or are_media(uris, TENSOR_EXTENSIONS).any():
         log_command("preprocess", *places)  # Features need no encoder.
         return write()
     stored = features_to_store(uris, settings)

@@ -35,8 +35,7 @@ from gblend.pipelines.annotations.notes import LeftOutNote
 from gblend.pipelines.decoding.clip_types import ClipFailure, ClipRequest, DecodeJob, SourceRequest
 from gblend.pipelines.feature_table import FeatureTable
 from gblend.pipelines.manifest import DrawnSplits
-from gblend.pipelines.settings import is_table
-from gblend.pipelines.shards.media_digests import digest_files
+from gblend.pipelines.media.root import MediaRoot
 from gblend.pipelines.sources.user_sources import DRAWN_SPLIT
 from gblend.process.logs import RESULT
 from gblend.report.model_report import ModelReport, task_details
@@ -103,14 +102,12 @@ class FileEvaluation(Tabular):
         return "\n\n".join(map(str, self.expected)) + (files if self.path else "")
 
 
-def list_files(
-    source: Any, *, videos: Any, groups: str, split: str, follow_links: bool, frame_rate: float | None = None
-) -> Manifest:
+def list_files(source: Any, media: MediaRoot, *, groups: str, split: str) -> Manifest:
     """Return the clips of ``split`` if the files define it.
 
     Without a test split, return val, or else all clips.
     """
-    manifest, _ = read_source(source, videos, groups=groups, follow_links=follow_links, frame_rate=frame_rate, val=0.0)
+    manifest, _ = read_source(source, media, groups=groups, val=0.0)
     table = manifest.table
     given = {*table["split"].unique().to_pylist()} - {*DrawnSplits.of(table.schema).splits}
     split = "val" if split == "test" and given == {"train", "val"} else split
@@ -136,17 +133,26 @@ def default_path(run: str, source: Any, manifest: Manifest, *, split: str, views
 
 
 def evaluate_files(
-    manifest: Manifest, model: LoadedModel, job: DecodeJob, config: TrainConfig, *, views: Views, out: str, images: bool
+    manifest: Manifest,
+    media: MediaRoot,
+    model: LoadedModel,
+    job: DecodeJob,
+    config: TrainConfig,
+    *,
+    views: Views,
+    out: str,
+    images: bool,
 ) -> FileEvaluation:
     """Predict and score the clips of a manifest, and write the files of `FileEvaluation` unless ``out`` is empty."""
     trained, table = model.trained, manifest.table
     tasks, matched = trained.inputs.by_key, matching_tasks(manifest.tasks, trained.inputs.tasks, manifest.videos)
     given = dict(zip(tasks, matched, strict=True))
-    inputs = open_inputs(manifest, trained, videos=None, limits=job.limits, follow_links=job.follow_links)
+    media = media.of_manifest(manifest.videos)
+    inputs = open_inputs(manifest, trained, media, limits=job.limits)
     predictions = [*predict_inputs(inputs, model, job, views)]
     unseen = _unseen_clips(table, given, predictions, trained)
     errors = [_why_not_predicted(each) for each in predictions]
-    leaks = file_leaks(trained.directory, _identify_clips(manifest, job))
+    leaks = file_leaks(trained.directory, _identify_clips(manifest, media, job))
     is_known = leaks.is_seen
     notes = [trained.result.unfinished] if trained.result.unfinished else []
 
@@ -230,15 +236,15 @@ def _why_not_predicted(prediction: Prediction) -> str:
     return prediction.error or next(reasons, "")
 
 
-def _identify_clips(manifest: Manifest, job: DecodeJob) -> ScoredClips:
+def _identify_clips(manifest: Manifest, media: MediaRoot, job: DecodeJob) -> ScoredClips:
     uris = manifest.table["uri"].to_pylist()
     features = ()
-    if is_table(manifest.videos):  # It is read a second time, because it may be larger than the memory.
-        features = clips_of_table(FeatureTable(manifest.videos, job.limits), uris)
+    if media.is_table:  # It is read a second time, because it may be larger than the memory.
+        features = clips_of_table(FeatureTable(media.url, job.limits), uris)
     return ScoredClips(
         clip_ids=manifest.table["clip_id"].to_pylist(),
         uris=uris,
-        digests=digest_files(manifest.videos, uris, follow_links=job.follow_links),
+        digests=media.digests(uris),
         tensors=tensor_keys(clip.tensors for clip in features),
     )
 
@@ -273,15 +279,9 @@ def _read_preview(source: Source | None, model: LoadedModel, job: DecodeJob) -> 
     if source is None:
         return None
     clip = ClipRequest(clip_id="clip", start_s=source.start_s, end_s=source.end_s)
-    request = SourceRequest(
-        uri=source.uri,
-        clips=(clip,),
-        modalities=PREVIEW.modalities,
-        audio=source.audio,
-        frame_rate_hz=source.frame_rate_hz,
-    )
+    request = SourceRequest(entry=source.entry, clips=(clip,), modalities=PREVIEW.modalities, audio=source.audio)
     with model.decoders.borrow() as decoder:
-        (result,) = decoder.clips(request, source.in_job(replace(job, features=PREVIEW)))
+        (result,) = decoder.clips(request, replace(job, features=PREVIEW))
     if isinstance(result.outcome, ClipFailure):
         return None
     return decode_clip_rows({str(name): row for name, row in result.outcome.batches.items()}, {})

@@ -20,17 +20,18 @@ from gblend.inference.feature_prediction import (
     modalities_in,
     open_table_in_memory,
 )
-from gblend.inference.sources import UNUSED_RATE, Source, find_sources
-from gblend.pipelines.annotations.frame_folders import require_frame_rate
+from gblend.inference.sources import Source, find_sources, require_used_rate
 from gblend.pipelines.annotations.table_files import open_table
 from gblend.pipelines.annotations.user_table import Cells, read_cells, unlabelled_cells
 from gblend.pipelines.decoding.clip_types import DecodeLimits
 from gblend.pipelines.feature_table import FeatureTable
-from gblend.pipelines.settings import is_clip_table, is_table
+from gblend.pipelines.media.names import is_table
+from gblend.pipelines.media.root import MediaRoot
+from gblend.pipelines.settings import is_clip_table
 from gblend.runs.trained_network import TrainedNetwork
 from gblend.schemas import TensorSpec
 from gblend.storage.files import is_directory
-from gblend.storage.paths import PathLike, absolute
+from gblend.storage.paths import absolute
 
 
 @dataclass(frozen=True, kw_only=True, slots=True)
@@ -44,42 +45,31 @@ class Inputs:
     None: they come from an iterator, which is not read ahead."""
 
 
-def open_inputs(
-    given: Any,
-    trained: TrainedNetwork,
-    *,
-    videos: PathLike | None,
-    limits: DecodeLimits,
-    follow_links: bool,
-    frame_rate: float | None = None,
-) -> Inputs:
-    """Return the clips of any form that `Run.iter_predictions` takes."""
+def open_inputs(given: Any, trained: TrainedNetwork, media: MediaRoot, *, limits: DecodeLimits) -> Inputs:
+    """Return the clips of any form that `Run.iter_predictions` takes. ``media`` has a URL if the user gave a root."""
     if isinstance(given, list | tuple) and len(given) == 1 and _is_table_file(given[0]):
         (given,) = given
-    require_frame_rate(frame_rate)
     is_records = isinstance(given, list | tuple) and bool(given) and all(isinstance(row, Mapping) for row in given)
-    reader = _TableReader(trained=trained, limits=limits, follow_links=follow_links, frame_rate=frame_rate)
+    reader = _TableReader(trained=trained, limits=limits)
     if isinstance(given, Manifest):
-        inputs = reader.of_table(given.table, videos or given.videos, "the manifest", is_matched=True)
+        inputs = reader.of_table(given.table, media.at(media.url or given.videos), "the manifest", is_matched=True)
     elif _is_table_file(given):
-        inputs = reader.of_file(absolute(given), videos)
+        inputs = reader.of_file(absolute(given), media)
     elif is_records or hasattr(given, "columns") or isinstance(given, pa.RecordBatch):
         table = given if isinstance(given, pa.Table) else as_arrow(given)
-        inputs = reader.of_table(table, videos, "the table")
-    elif videos:
+        inputs = reader.of_table(table, media, "the table")
+    elif media.url:
         raise InputError("videos (--videos) is the root of the paths in a table or a manifest; leave it out")
     elif isinstance(given, Mapping) or _is_numbers(given):
         inputs = _of_arrays(given, trained)
     else:
-        sources, total = find_sources(
-            given, follow_links=follow_links, tensors=bool(trained.inputs.not_in_videos), frame_rate=frame_rate
-        )
+        sources, total = find_sources(given, media, tensors=bool(trained.inputs.not_in_videos))
         inputs = Inputs(sources=sources, total=total)
     if inputs.sources is not None:
         checked = _readable(inputs.sources, trained)
         inputs = Inputs(sources=checked if inputs.total is None else [*checked], total=inputs.total)
-    if frame_rate is not None and inputs.total and not any(each.frame_rate_hz for each in inputs.sources or ()):
-        raise InputError(UNUSED_RATE)
+    if inputs.total:
+        require_used_rate(media, inputs.sources or ())
     return inputs
 
 
@@ -144,46 +134,36 @@ class _TableReader:
 
     trained: TrainedNetwork
     limits: DecodeLimits
-    follow_links: bool
-    frame_rate: float | None
 
-    def of_file(self, path: str, videos: PathLike | None) -> Inputs:
+    def of_file(self, path: str, media: MediaRoot) -> Inputs:
         if is_table(path):  # JSON has no features.
             with open_table(path) as file:
-                if not videos and _has_features(file.schema, self.trained, path):
+                if not media.url and _has_features(file.schema, self.trained, path):
                     if find_column(file.schema, "id") is not None:
                         features = FeatureTable(path, self.limits)  # It may be larger than the memory.
                         return Inputs(features=clips_of_table(features, features.clips), total=len(features.clips))
                     batches = [*file.read([name for name in file.schema.names if name])]
                     table = pa.concat_tables(batches) if batches else file.schema.empty_table()
-                    return self.of_table(table, None, path)
+                    return self.of_table(table, media, path)
                 if not [*islice(file.read([name for name in file.schema.names if name][:1]), 1)]:
                     return Inputs(total=0)
-        return self._of_cells(read_cells(path, labelled=False), videos or path.rpartition("/")[0], path)
+        return self._of_cells(read_cells(path, labelled=False), media.at(media.url or path.rpartition("/")[0]), path)
 
-    def of_table(self, table: pa.Table, videos: PathLike | None, what: str, *, is_matched: bool = False) -> Inputs:
+    def of_table(self, table: pa.Table, media: MediaRoot, what: str, *, is_matched: bool = False) -> Inputs:
         if not table.num_rows:
             return Inputs(total=0)
-        if not videos and _has_features(table.schema, self.trained, what):
+        if not media.url and _has_features(table.schema, self.trained, what):
             features = open_table_in_memory(table, self.limits)
             return Inputs(features=clips_of_table(features, features.clips), total=len(features.clips))
-        return self._of_cells(unlabelled_cells(table, what=what), videos, what, is_matched=is_matched)
+        return self._of_cells(unlabelled_cells(table, what=what), media, what, is_matched=is_matched)
 
-    def _of_cells(self, cells: Cells, videos: PathLike | None, what: str, *, is_matched: bool = False) -> Inputs:
+    def _of_cells(self, cells: Cells, media: MediaRoot, what: str, *, is_matched: bool = False) -> Inputs:
         encoders = [self.trained.inputs.encoders.get(name) for name in self.trained.model.modalities]
         text = next((each.column for each in encoders if each is not None and each.reads == "text"), "")
-        root = absolute(videos or ".")
-        sources = sources_of_table(
-            cells,
-            videos=root,
-            what=what,
-            text_column=text,
-            follow_links=self.follow_links,
-            is_matched=is_matched,
-            frame_rate=self.frame_rate,
-        )
-        if is_table(root):  # The paths of such a manifest are the ids of a table of features.
+        media = media.absolute()
+        sources = sources_of_table(cells, media, what=what, text_column=text, is_matched=is_matched)
+        if media.is_table:  # The paths of such a manifest are the ids of a table of features.
             _feature_specs(self.trained)
-            clips = clips_of_table(FeatureTable(root, self.limits), [source.uri for source in sources])
+            clips = clips_of_table(FeatureTable(media.url, self.limits), [source.entry.uri for source in sources])
             return Inputs(features=clips, total=len(sources))
         return Inputs(sources=sources, total=len(sources))

@@ -25,6 +25,7 @@ from gblend.inference.prediction import Prediction
 from gblend.inference.sources import find_sources
 from gblend.methods import method_of_row
 from gblend.pipelines.decoding.clip_types import DecodeJob, DecodeLimits
+from gblend.pipelines.media.root import MediaRoot
 from gblend.process.machine_limits import is_on_cluster, limit_cpus
 from gblend.report.commands import use_command
 from gblend.results.run_notes import require_useful
@@ -163,14 +164,13 @@ class Run:
             from gblend.api.file_evaluation import default_path, evaluate_files, list_files
 
             require_device(device := device_for_files(compute, missing=missing, without=without), may_be_remote=False)
-            files = list_files(
-                data, videos=videos, groups=groups, split=split, follow_links=follow_links, frame_rate=frame_rate
-            )
+            media = _media_root(videos, follow_links=follow_links, frame_rate=frame_rate)
+            files = list_files(data, media, groups=groups, split=split)
             out = choose_output(out, default_path(self.path, data, files, split=split, views=windows))
             model = LoadedModel(replace(self._read_model(""), predicts_alone=True), device=device)
-            job = replace(decode_job(model.trained, limits=LIMITS), follow_links=follow_links)
+            job = decode_job(model.trained, limits=LIMITS)
             with closing(model.decoders):
-                return evaluate_files(files, model, job, self.config, views=windows, out=out, images=images)
+                return evaluate_files(files, media, model, job, self.config, views=windows, out=out, images=images)
         if frame_rate is not None:
             raise InputError("--frame-rate needs a --data that names labelled folders of frames")
         if videos or groups or follow_links or not images:
@@ -233,9 +233,8 @@ class Run:
         windows = Views(windows_in_time=views, crops=crops)
         require_device(device, may_be_remote=False)
         model, job = self._load(device, data, limits, raft_weights)
-        inputs = open_inputs(
-            files, model.trained, videos=videos, limits=limits, follow_links=follow_links, frame_rate=frame_rate
-        )
+        media = _media_root(videos, follow_links=follow_links, frame_rate=frame_rate)
+        inputs = open_inputs(files, model.trained, media, limits=limits)
         return predict_inputs(inputs, model, job, windows)
 
     def write_predictions(
@@ -265,9 +264,8 @@ class Run:
         windows = Views(windows_in_time=views, crops=crops)
         require_device(device, may_be_remote=True)
         model, job = self._load(device, data, limits, raft_weights)
-        inputs = open_inputs(
-            files, model.trained, videos=videos, limits=limits, follow_links=follow_links, frame_rate=frame_rate
-        )
+        media = _media_root(videos, follow_links=follow_links, frame_rate=frame_rate)
+        inputs = open_inputs(files, model.trained, media, limits=limits)
         with limit_cpus(max_cpus):
             return write_predictions(inputs, model, job, windows, out=absolute(out), max_error_rate=max_error_rate)
 
@@ -325,7 +323,7 @@ class Run:
         if page:
             require_writable_file(absolute(page))
         require_device(device, may_be_remote=True)
-        sources, total = find_sources(files, follow_links=follow_links, frame_rate=frame_rate)
+        sources, total = find_sources(files, MediaRoot(follow_links=follow_links, frame_rate_hz=frame_rate))
         model, job = self._load(device, data, limits, raft_weights)
         window_s(model.trained)  # Rejects runs that read whole texts, before any encoder is loaded.
         rules, text = rules_for(
@@ -377,10 +375,8 @@ class Run:
         return evaluate_events(
             run=self.path,
             annotations=path_text(annotations),
-            videos=path_text(videos),
+            media=_media_root(videos, follow_links=follow_links, frame_rate=frame_rate),
             bad_rows=bad_rows,
-            follow_links=follow_links,
-            frame_rate=frame_rate,
             split=split,
             stride_s=stride_s,
             threshold=threshold,
@@ -490,6 +486,10 @@ def require_device(device: str, *, may_be_remote: bool) -> None:
     require_one_of("device", device, ("cpu", "cuda"))
     if device == "cuda" and not (torch.cuda.is_available() or (may_be_remote and is_on_cluster())):
         raise InputError("device cuda: there is no such GPU here; leave --device out")
+
+
+def _media_root(videos: PathLike | None, *, follow_links: bool, frame_rate: float | None) -> MediaRoot:
+    return MediaRoot(url=path_text(videos or ""), follow_links=follow_links, frame_rate_hz=frame_rate)
 
 
 def _with_logged_errors(results: Iterable[Any]) -> list[Any]:

@@ -17,6 +17,7 @@ from gblend.data.split import label_values, open_split, strata
 from gblend.embedding.source_frames import SourceFrames
 from gblend.inspection.file_properties import are_portrait, file_properties, length_property
 from gblend.inspection.near_duplicates import find_near_duplicates
+from gblend.pipelines.media.root import MediaRoot
 from gblend.results.model_score import ScoreWarning
 from gblend.results.score_warnings import FileProperty, class_masks, shortcut_warnings
 from gblend.runs.seen_clips import copies_of_tensors
@@ -57,21 +58,23 @@ class ClipChecks:
     """Ids of the videos with silent audio."""
 
 
-def check_clips(run_data: RunData, *, data: str, videos: str, follow_links: bool) -> ClipChecks:
-    """Check the clips of a dataset of media files. ``videos`` is their root; empty if it is unknown."""
+def check_clips(run_data: RunData, *, data: str, media: MediaRoot) -> ClipChecks:
+    """Check the clips of a dataset of media files. ``media`` is their root, without a URL if it is unknown."""
     clips, info = all_clips(run_data), read_dataset_info(data)
     if not info.features.modalities:  # Features have no files, and no known scale on which two are nearly the same.
         return ClipChecks(index=clips.index, duplicates=copies_of_tensors(clips))
     contents, sources = read_contents(data, clips.index), read_embedding_sources(data, info)
 
     def measure(rows: pa.Table, index: ClipIndex) -> list[FileProperty]:
-        return file_properties(rows, index.uris, videos=videos, is_portrait=are_portrait(data, info, index))
+        return file_properties(rows, index.uris, media=media, is_portrait=are_portrait(data, info, index))
 
     with ThreadPoolExecutor(max_workers=1) as pool:  # It mostly waits for the process that opens the files.
         shortcuts = pool.submit(_shortcuts, clips.index, contents, run_data.tasks, measure)
-        source = SourceFrames(videos, info.features, follow_links=follow_links) if videos else None
+        source = SourceFrames(media, info.features) if media.url else None
         alike = find_near_duplicates(clips.index, mean_features(clips), contents, data=data, info=info, source=source)
-    flag = "an encoder of images with " * bool(info.features.rgb.min_frames) + "embed " * (not videos) + "--max-frames"
+    flag = "--max-frames" if media.url else "embed --max-frames"
+    if info.features.rgb.min_frames:
+        flag = f"an encoder of images with {flag}"
     return ClipChecks(
         index=clips.index,
         duplicates=alike.duplicates,

@@ -16,8 +16,10 @@ from gblend.embedding.presets import FPS, PresetEncoder, stored_features
 from gblend.errors import InputError
 from gblend.networks.backbones.hub import cached_revision
 from gblend.pipelines.annotations.files import AUDIO_EXTENSIONS, are_media
-from gblend.pipelines.decoding.clip_types import IMAGE_EXTENSIONS, SPARSE_LIMITS
-from gblend.pipelines.shards.media_digests import digest_media, of_samples, read_digests
+from gblend.pipelines.decoding.clip_types import SPARSE_LIMITS
+from gblend.pipelines.media.names import IMAGE_EXTENSIONS
+from gblend.pipelines.media.root import MediaRoot
+from gblend.pipelines.shards.media_digests import read_digests
 from gblend.schemas.features import FeatureSpec, FlowSpec
 from gblend.schemas.run import AUTO_FILE
 from gblend.storage.dataset_files import read_dataset_info, read_ledger
@@ -41,13 +43,13 @@ def root_of_table(path: str) -> str:
     return videos
 
 
-def require_same_collection(uris: list[str], *, videos: str, data: str, follow_links: bool) -> None:
+def require_same_collection(uris: list[str], media: MediaRoot, *, data: str) -> None:
     """Refuse to replace a dataset that has none of the files, by path or by contents. ``out`` is then a mistake."""
     ledger = read_ledger(absolute(data))
     if ledger is None or not {*uris}.isdisjoint(ledger["uri"].to_pylist()):
         return
-    digests = digest_media(videos, uris, follow_links=follow_links, only_samples=True)
-    if {*digests.values()}.isdisjoint(map(of_samples, read_digests(Store(absolute(data))).values())):
+    stored = {digest.of_samples() for digest in read_digests(Store(absolute(data))).values()}
+    if stored.isdisjoint(media.digests(uris, only_samples=True).values()):
         raise InputError(f"{data} was made of other files, and has none of these; choose another --out")
 
 

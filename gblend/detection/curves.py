@@ -27,6 +27,7 @@ from gblend.inference.muted_audio import audio_notes, without_muted_audio
 from gblend.inference.video_parts import SlidingWindow, VideoPart, cut_windows, decode_video, frames_read
 from gblend.pipelines.decoding.clip_types import AudioFile, ClipFailure, DecodeJob, EncodedClip
 from gblend.pipelines.decoding.errors import DecodeError
+from gblend.pipelines.media.root import MediaEntry
 from gblend.runs.trained_network import TrainedNetwork
 from gblend.schemas import FeatureSpec, Task
 from gblend.schemas.checks import require
@@ -71,7 +72,7 @@ class StepPrediction:
 
 
 def predict_curves(
-    uri: str,
+    entry: MediaEntry,
     trained: TrainedNetwork,
     job: DecodeJob,
     encoders: Mapping[str, ClipEncoder],
@@ -79,15 +80,14 @@ def predict_curves(
     every_s: float = 1.0,
     name: str = "",
     audio: AudioFile | None = None,
-    frame_rate_hz: float | None = None,
     report: Callable[[float, float | None], object] = lambda *_: None,
     watch: Callable[[VideoPart], object] | None = None,
 ) -> Curves | ClipFailure:
     """Return the main predictor's probabilities for every step of a video, or the failure.
 
-    The video is called ``name`` in the result, by default ``uri``, its path below ``job.videos``. ``report`` receives
-    the seconds that are done, and the length that the video states, if it does. ``watch`` receives every part of the
-    video, with a frame for every second.
+    The video is called ``name`` in the result, by default its path below the root. ``report`` receives the seconds
+    that are done, and the length that the video states, if it does. ``watch`` receives every part of the video,
+    with a frame for every second.
     """
     require(every_s > 0, "stride_s", "positive", every_s)
     length_s, window = 0.0, SlidingWindow(every_s=every_s, length_s=window_s(trained))
@@ -100,7 +100,7 @@ def predict_curves(
     predictions: dict[int, StepPrediction] = {}
     notes, failures = dict[str, None](), dict[float, ClipFailure]()
     try:
-        for part in decode_video(uri, job, window, audio=audio, frame_rate_hz=frame_rate_hz):
+        for part in decode_video(entry, job, window, audio=audio):
             if isinstance(part.outcome, ClipFailure):
                 failures[part.start_s] = part.outcome
                 continue
@@ -135,7 +135,7 @@ def predict_curves(
         for key, values in prediction.probabilities.items():
             probabilities[key][step] = values
     return Curves(
-        file=name or uri,
+        file=name or entry.uri,
         length_s=length_s,
         every_s=every_s,
         tasks=trained.inputs.by_key,

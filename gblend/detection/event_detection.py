@@ -75,7 +75,8 @@ def detect_events(
                 link = link_to(source.name, page)
                 videos.append(video_values(curves, events, prediction.timeline, smooth=rules.smooth, link=link))
             # A link has its own name.
-            name = source.uri if source.name.endswith(source.uri) else os.path.basename(source.name.rstrip("/"))
+            uri = source.entry.uri
+            name = uri if source.name.endswith(uri) else os.path.basename(source.name.rstrip("/"))
             name = name.rstrip("/")  # That of a folder of frames.
             yield Detection(
                 file=source.name, events=tuple(events), duration_s=curves.length_s, notes=curves.notes, name=name

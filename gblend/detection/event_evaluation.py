@@ -8,6 +8,7 @@ from dataclasses import asdict, dataclass, replace
 from typing import Any, Literal
 
 import numpy as np
+import pyarrow as pa
 import torch
 
 from gblend.detection.curves import Curves, window_s
@@ -18,10 +19,12 @@ from gblend.inference.file_prediction import LIMITS, decode_job
 from gblend.inference.loaded_model import LoadedModel
 from gblend.inference.sources import sources_below
 from gblend.pipelines.annotations import BadRows, events_by_video, read_events
-from gblend.pipelines.annotations.frame_folders import FrameFolders, require_frame_rate
+from gblend.pipelines.annotations.frame_folders import explain_frames
+from gblend.pipelines.annotations.match_files import stems
 from gblend.pipelines.annotations.text_files import counted
 from gblend.pipelines.decoding.clip_types import ClipFailure
-from gblend.pipelines.shards.media_digests import digest_files
+from gblend.pipelines.media.listing import Listing
+from gblend.pipelines.media.root import MediaRoot
 from gblend.pipelines.sources.build import measured_videos
 from gblend.pipelines.sources.listing import list_videos
 from gblend.process.durations import duration_text
@@ -38,7 +41,6 @@ from gblend.schemas.task import Event, Task
 from gblend.scoring.event_metrics import OVERLAPS, average_precision, left_out_s, right_seconds
 from gblend.storage.documents import write_json
 from gblend.storage.outputs import choose_output
-from gblend.storage.paths import absolute
 
 logger = logging.getLogger(__name__)
 
@@ -64,7 +66,7 @@ def evaluate_events(
     *,
     run: str,
     annotations: str,
-    videos: str,
+    media: MediaRoot,
     bad_rows: BadRows,
     split: str,
     stride_s: float,
@@ -73,31 +75,34 @@ def evaluate_events(
     min_duration_s: float | None,
     device: Literal["cpu", "cuda"],
     out: str,
-    follow_links: bool = False,
-    frame_rate: float | None = None,
 ) -> EventEvaluation:
     """Let a run predict the events of all annotated videos of a split, and compare them with the annotations.
 
     Unless arguments set the rules for an event, they are chosen on the videos of val first, for `gblend predict` too.
     """
-    if not (annotations and videos):
+    if not (annotations and media.url):
         raise InputError("--events needs --annotations, such as clips.events.csv beside the manifest, and --videos")
     require(0 < stride_s < float("inf"), "stride_s", "a positive number of seconds", stride_s)
     if device == "cuda" and not (torch.cuda.is_available() or is_on_cluster()):
         raise InputError("gpus_per_worker: there is no GPU here that CUDA can use; leave it out")
     flags: Any = {"threshold": threshold, "smooth": smooth, "shortest_s": min_duration_s}
-    require_frame_rate(frame_rate)
-    files = list_videos(videos, follow_links=follow_links, frames=FrameFolders() if frame_rate else None).files
-    source_videos = measured_videos(videos, files.to_pylist(), frame_rate=frame_rate, follow_links=follow_links)
+    listing = list_videos(media)
+    source_videos = measured_videos(listing)
     found = read_events(annotations, videos=source_videos, bad_rows=bad_rows)
     has_splits = any(found.videos.values())
     out = choose_output(out, f"{run}/evaluation/{split if has_splits else 'all'}-over-time.json")
     splits = {path: of_video for name, of_video in found.videos.items() if (path := source_videos.find(name))}
     scored = {path for path, of_video in splits.items() if of_video == split or not has_splits}
-    if not scored:
+    names = [name for name, of_video in found.videos.items() if of_video == split or not has_splits]
+    if not names:
         known = ", ".join(sorted({*found.videos.values()} - {""}))
+        raise InputError(f"{annotations} names no video of {split}" + (f"; it has {known}" if known else ""))
+    missing = [name for name in names if not source_videos.find(name)]
+    unread = _unread_frames(listing, missing)
+    if not scored:
         raise InputError(
-            f"{annotations} names no video of {split} below {videos}" + (f"; it has {known}" if known else "")
+            f"none of the {len(names)} videos to score exists below {media.url}, such as {missing[0]}; "
+            + (unread[0] if unread else f"give --videos the root of the videos that {annotations} names")
         )
     if not has_splits:
         logger.warning(f"{annotations} has no splits, so all videos are scored")
@@ -112,6 +117,7 @@ def evaluate_events(
         *filter(None, [trained.result.unfinished]),
         *found.notes,
         *source_videos.missing_notes(found.events),
+        *unread,
         *counted(len(late), "events begin after the end of their video, and are left out"),
         *counted(len(found.bad), f"events cannot be used, and are left out: {shorten([*map(str, found.bad)])}"),
     ]
@@ -137,9 +143,7 @@ def evaluate_events(
     }
     model = LoadedModel(trained, device=device)
     predictor = VideoPredictor(model=model, job=decode_job(trained, limits=LIMITS), every_s=stride_s)
-    sources = list(
-        sources_below(absolute(videos), list(truth), files, follow_links=follow_links, frame_rate=frame_rate)
-    )
+    sources = list(sources_below(media.absolute(), list(truth), listing.files))
     curves: dict[str, Curves] = {}
     failed: dict[str, str] = {}
     with progress("evaluate", "videos", total=len(sources)) as bar:
@@ -181,7 +185,7 @@ def evaluate_events(
         "split": split if has_splits else None,
         "every_s": stride_s,
         "rules": asdict(rules),
-        "notes": _leak_notes(run, videos, list(lengths_s), follow_links=follow_links),
+        "notes": _leak_notes(run, media, list(lengths_s)),
     }
     for note in scores["notes"]:
         logging.getLogger(RESULT).warning(note)
@@ -196,10 +200,18 @@ def evaluate_events(
     return EventEvaluation(path=out, scores=scores, summary=f"{videos_text}: {right_text}")
 
 
-def _leak_notes(run: str, videos: str, uris: Sequence[str], *, follow_links: bool) -> list[str]:
+def _unread_frames(listing: Listing, missing: Sequence[str]) -> list[str]:
+    """Return a note if missing videos are folders of frames, which are no videos without a frame rate."""
+    if not missing or listing.frames is not None:
+        return []
+    names = pa.array(missing, pa.string())
+    frames = explain_frames(listing.files, pa.concat_arrays([names, stems(names)]))
+    return [f"missing videos are there as {frames}"] if frames else []
+
+
+def _leak_notes(run: str, media: MediaRoot, uris: Sequence[str]) -> list[str]:
     """Return notes on the scored videos that the run or its sources have trained on."""
-    digests = digest_files(absolute(videos), uris, follow_links=follow_links)
-    leaks = file_leaks(run, ScoredClips(clip_ids=uris, uris=uris, digests=digests))
+    leaks = file_leaks(run, ScoredClips(clip_ids=uris, uris=uris, digests=media.digests(uris)))
     return [leaks.note, *leaks.doubts] if leaks.note else list(leaks.doubts)
 
 

@@ -31,7 +31,6 @@ from gblend.process.durations import Step
 from gblend.process.global_state import compute_threads
 from gblend.process.logs import log_engine
 from gblend.process.machine_limits import count_cores, count_threads, is_on_cluster, limit_cpus
-from gblend.storage.files import is_local
 from gblend.workers.session import connect
 
 MAX_AT_ONCE = 4
@@ -72,18 +71,17 @@ class VideoPredictor:
         ``report`` is the progress callback of `predict_curves`.
         """
         timeline = Timeline(features=with_window_rate(self.job.features, self.model.trained)) if self.for_page else None
-        if not source.uri:
+        if not source.entry.uri:
             return VideoPrediction(curves=EMPTY_FOLDER, timeline=timeline)
         with source.on_disk() as file:
             curves = predict_curves(
-                file.uri,
+                file.entry,
                 self.model.trained,
-                file.in_job(self.job),
+                self.job,
                 self.model.encoders(),
                 every_s=self.every_s,
                 name=source.name,
                 audio=source.audio,
-                frame_rate_hz=source.frame_rate_hz,
                 report=report,
                 watch=None if timeline is None else timeline.add,
             )
@@ -156,12 +154,12 @@ def _predict_on_cluster(
     from gblend.workers.task_expectations import expect_prediction
 
     def to_row(at: int, source: Source) -> dict[str, Any]:
-        has_path = source.contents is None and is_local(source.root)
+        has_path = source.contents is None and source.entry.root.is_local
         media = local_digests(identify_clips([source], with_text=False)) if has_path else {}
         return {"at": at, "source": pickle.dumps((source.for_workers(), media))}
 
     rows = [to_row(at, source) for at, source in enumerate(sources)]
-    root, uri = next(((each.root, each.uri) for each in sources if each.contents is None), ("", ""))
+    first = next((each.entry for each in sources if each.contents is None), None)
     results = spread_rows(
         rows,
         PredictVideo,
@@ -170,7 +168,7 @@ def _predict_on_cluster(
             attempts,
         ),
         device=predictor.model.device,
-        expectations=expect_prediction(predictor.model.trained, root=root, uri=uri),
+        expectations=expect_prediction(predictor.model.trained, first),
     )
     waiting, following = dict[int, VideoPrediction](), 0
     with closing(results):

@@ -15,7 +15,8 @@ from gblend.embedding.video_models import usual_frames
 from gblend.errors import InputError
 from gblend.pipelines.decoding.clip_types import ClipFailure
 from gblend.pipelines.decoding.stored_shape import stored_count
-from gblend.pipelines.shards.media_digests import digest_media, is_replaced, list_remote_media, read_digests
+from gblend.pipelines.media.root import MediaRoot
+from gblend.pipelines.shards.media_digests import read_digests
 from gblend.schemas.bursts import MIN_FRAMES
 from gblend.schemas.layout import CLIPS_FILE
 from gblend.schemas.run import AUTO_DATA, AUTO_FILE
@@ -52,26 +53,26 @@ class DenseShards:
     """The clips of shards with all frames at ``rgb.fps``. Clips that the dataset no longer uses need no video."""
 
     def __init__(self, data: str, videos: str) -> None:
-        self._store, self._videos, info = Store(data), videos, read_dataset_info(data)
+        self._store, info = Store(data), read_dataset_info(data)
         self._used, self._max_frames = used_clips(data, info), info.features.rgb.max_frames
         self._digests = read_digests(self._store)
         # Only files with a stored digest are decoded, and `preprocess` has none of those behind a forbidden link.
-        self._frames = SourceFrames(videos, info.features, follow_links=True)
+        self._media = MediaRoot(url=videos, follow_links=True)
+        self._frames = SourceFrames(self._media, info.features)
 
     def require_videos(self, shards: Iterable[str]) -> None:
         """Raise `InputError` unless the videos of some shards are those that they were made of."""
         uris = {row["uri"] for shard in shards for row in self._rows(shard) if row is not None}
-        now = digest_media(self._videos, uris, follow_links=True)
-        now |= {uri: file.digest for uri, file in list_remote_media(self._videos, uris).items()}
-        is_local = Store(self._videos).is_local  # Other stores may list nothing.
+        now = self._media.digests(uris)
+        is_local = self._media.is_local  # Other stores may list nothing.
         for uri in sorted(uris):
             is_known = uri in now and uri in self._digests
-            if is_replaced(self._digests[uri], now[uri]) if is_known else is_local:
+            if now[uri].differs_from(self._digests[uri]) if is_known else is_local:
                 raise self._error(uri, "has changed" if uri in now else "is missing")
 
     def clips(self, shard: str) -> Iterator[StoredClip]:
         """Yield all clips of a shard, in order."""
-        if Store(self._videos).is_local:
+        if self._media.is_local:
             self.require_videos([shard])  # This node may have other files than the driver.
         for uri, rows in groupby(self._rows(shard), key=lambda row: "" if row is None else row["uri"]):
             if not uri:
@@ -88,7 +89,7 @@ class DenseShards:
 
     def _error(self, uri: str, problem: str) -> InputError:
         return InputError(
-            f"{self._store.url} stores fewer frames than this encoder reads, and the video {self._videos}/{uri} "
+            f"{self._store.url} stores fewer frames than this encoder reads, and the video {self._media.url}/{uri} "
             f"{problem}; put it back, repeat `gblend auto` with today's videos, or let an encoder of images "
             f"read the stored frames with --frames {MIN_FRAMES} --max-frames {self._max_frames}"
         )

@@ -8,6 +8,7 @@ from gblend.data.stored_clip import StoredClip, decode_clip_rows
 from gblend.pipelines.decoding.clip_types import SPARSE_LIMITS, ClipFailure, ClipRequest, DecodeJob, SourceRequest
 from gblend.pipelines.decoding.decoder_pool import DecoderPool
 from gblend.pipelines.decoding.subprocess_client import in_order
+from gblend.pipelines.media.root import MediaRoot
 from gblend.process.machine_limits import count_cores
 from gblend.schemas import FeatureSpec
 from gblend.schemas.tables import FRAME_RATE
@@ -16,9 +17,9 @@ from gblend.schemas.tables import FRAME_RATE
 class SourceFrames:
     """Decodes stored clips again, with all frames at ``rgb.fps``. Threads may share it."""
 
-    def __init__(self, videos: str, features: FeatureSpec, *, follow_links: bool) -> None:
+    def __init__(self, media: MediaRoot, features: FeatureSpec) -> None:
         self.features = replace(features.as_dense(), modalities=("rgb",))
-        self._job = DecodeJob(videos=videos, features=self.features, limits=SPARSE_LIMITS, follow_links=follow_links)
+        self._media, self._job = media, DecodeJob(features=self.features, limits=SPARSE_LIMITS)
         self._decoders = DecoderPool(count_cores())
 
     def decode(
@@ -27,8 +28,8 @@ class SourceFrames:
         """Yield the clips of some rows of ``clips.arrow`` that have the same file."""
         names = ("clip_id", "start_s", "end_s", "duration_s")
         clips = tuple(ClipRequest(**{name: row[name] for name in names}, only_frames=only_frames) for row in rows)
-        uri, rate_hz = rows[0]["uri"], rows[0].get(FRAME_RATE)
-        request = SourceRequest(uri=uri, clips=clips, modalities=("rgb",), frame_rate_hz=rate_hz)
+        entry = self._media.entry(rows[0]["uri"], frame_rate_hz=rows[0].get(FRAME_RATE))
+        request = SourceRequest(entry=entry, clips=clips, modalities=("rgb",))
         with self._decoders.borrow(wait=False) as decoder:
             for clip in (each.outcome for each in in_order(decoder.clips(request, self._job))):
                 yield clip if isinstance(clip, ClipFailure) else decode_clip_rows({"rgb": clip.batches["rgb"]}, {})

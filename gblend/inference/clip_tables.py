@@ -5,6 +5,7 @@ stays: a row with a missing file or an empty span fails when it is predicted.
 """
 
 import logging
+from collections.abc import Callable
 from dataclasses import replace
 from typing import Any
 
@@ -16,14 +17,15 @@ from gblend.inference.sources import Source
 from gblend.pipelines.annotations.audio_files import folders_near, pair_audio, pairs_by_stem
 from gblend.pipelines.annotations.column_names import COMMON_NAMES
 from gblend.pipelines.annotations.columns import empty_to_null, pc, to_array
-from gblend.pipelines.annotations.files import list_files
-from gblend.pipelines.annotations.frame_folders import FrameFolders, explain_frames, folders_of_table, frame_rates
+from gblend.pipelines.annotations.frame_folders import explain_frames
+from gblend.pipelines.annotations.frame_rates import folders_of_table, frame_rates
 from gblend.pipelines.annotations.match_files import match_files, to_plain_paths, without_root
 from gblend.pipelines.annotations.table import OWN_PREFIX, AnnotationRows, Annotations
 from gblend.pipelines.annotations.text_files import plain_name
+from gblend.pipelines.annotations.times import has_decimal_comma
 from gblend.pipelines.annotations.user_table import Cells, read_spans
 from gblend.pipelines.decoding.clip_types import AudioFile
-from gblend.pipelines.settings import is_table
+from gblend.pipelines.media.root import MediaRoot
 from gblend.schemas.tables import AUDIO_REPLACES, AUDIO_URI
 from gblend.storage.files import Store
 from gblend.storage.store_errors import is_missing, is_refused
@@ -41,45 +43,38 @@ def find_column(schema: pa.Schema, meaning: str) -> str | None:
 
 
 def sources_of_table(
-    cells: Cells,
-    *,
-    videos: str,
-    what: str,
-    text_column: str = "",
-    follow_links: bool = False,
-    is_matched: bool = False,
-    frame_rate: float | None = None,
+    cells: Cells, media: MediaRoot, *, what: str, text_column: str = "", is_matched: bool = False
 ) -> list[Source]:
     """Return a source for every row.
 
-    Paths are below ``videos``, and ``what`` names the table in errors. A manifest ``is_matched``: its files and their
+    Paths are below ``media``, and ``what`` names the table in errors. A manifest ``is_matched``: its files and their
     audio have been found already.
     """
-    clips = _read_clips(cells, videos=videos, what=what)
+    clips = _read_clips(cells, videos=media.url, what=what)
 
     def column(name: str) -> list[Any]:
         return clips.table[name].to_pylist() if name in clips.table.column_names else [None] * clips.table.num_rows
 
-    if is_matched or is_table(videos) or OWN_PREFIX + AUDIO_REPLACES in clips.table.column_names:
+    if is_matched or media.is_table or OWN_PREFIX + AUDIO_REPLACES in clips.table.column_names:
         pairs = zip(column(OWN_PREFIX + AUDIO_URI), column(OWN_PREFIX + AUDIO_REPLACES), strict=True)
         audio = [uri and AudioFile(uri=uri, replaces_track=str(flag).lower() in ("true", "1")) for uri, flag in pairs]
         uris = column("name")
     else:
-        uris, audio = _match_files(clips, follow_links=follow_links, frame_rate=frame_rate)
-    rates = frame_rates(clips, np.arange(len(uris)), pa.array(uris, pa.string()), frame_rate).to_pylist()
+        uris, audio = _match_files(clips, media)
+    rates_hz, bad = frame_rates(clips, pa.array(uris, pa.string()), np.ones(len(uris), bool), media)
+    if bad:
+        raise InputError(f"{bad[min(bad)]}; bad rows: {len(bad)}")
+    rates = pa.array(rates_hz, from_pandas=True).to_pylist()  # NaN becomes None.
     rows = zip(uris, audio, rates, *map(column, ("clip_id", "start_s", "end_s", OWN_PREFIX + text_column)), strict=True)
     return [
         Source(
-            name=f"{videos.rstrip('/')}/{uri}",
-            root=videos,
-            uri=uri,
+            name=f"{media.url.rstrip('/')}/{uri}",
+            entry=media.entry(uri, frame_rate_hz=rate_hz),
             audio=paired,
-            follow_links=follow_links,
             clip_id=clip_id or str(at),
             start_s=start_s,
             end_s=end_s,
             text=text,
-            frame_rate_hz=rate_hz,
         )
         for at, (uri, paired, rate_hz, clip_id, start_s, end_s, text) in enumerate(rows)
     ]
@@ -101,17 +96,18 @@ def _read_clips(cells: Cells, *, videos: str, what: str) -> Annotations:
     audio_column = columns.details.get("audio", "")
     own |= {name: _relative(own[name], videos) for name in own.keys() & {OWN_PREFIX + audio_column}}
     read = {"name": path, "start_s": start_s, "end_s": end_s, "clip_id": empty_to_null(rows["id"]), **own}
+    decimal_comma = has_decimal_comma([rows[name] for name in columns.units_s])
     clips = rows.to_annotations(read, [], matched_by="path", root=videos)
-    return replace(clips, audio_column=audio_column)
+    return replace(clips, audio_column=audio_column, has_decimal_comma=decimal_comma)
 
 
 def _relative(paths: Any, root: str) -> Any:
     return without_root(paths, root) if root.strip("/") else pc.utf8_ltrim(paths, "/")
 
 
-def _match_files(clips: Annotations, *, follow_links: bool, frame_rate: float | None) -> tuple[list[Any], list[Any]]:
+def _match_files(clips: Annotations, media: MediaRoot) -> tuple[list[Any], list[Any]]:
     """Return the path of every clip as it is stored, and its audio file or None."""
-    names, files = to_array(clips.table["name"]), _files_below(clips, follow_links=follow_links, frame_rate=frame_rate)
+    names, files = to_array(clips.table["name"]), _files_below(clips, media)
     position = match_files(clips, files).position
     uris = pc.coalesce(files.take(pa.array(position, mask=position < 0)), names)
     paired = pair_audio(clips, np.arange(len(uris)), uris, files)
@@ -122,7 +118,7 @@ def _match_files(clips: Annotations, *, follow_links: bool, frame_rate: float | 
     return uris.to_pylist(), [uri and AudioFile(uri=uri, replaces_track=paired.replace_track) for uri in audio]
 
 
-def _files_below(clips: Annotations, *, follow_links: bool, frame_rate: float | None) -> Any:
+def _files_below(clips: Annotations, media: MediaRoot) -> Any:
     """List the folders of the root near the clips.
 
     If listing fails, as on most web servers, return the table's files.
@@ -132,9 +128,8 @@ def _files_below(clips: Annotations, *, follow_links: bool, frame_rate: float | 
     problem = "it is the whole file system"
     if clips.root.strip("/"):
         try:
-            if len(
-                files := _list_near(named, clips.root, folders_of_table(clips, frame_rate), follow_links=follow_links)
-            ):
+            files = _list_near(named, media, folders_of_table(clips, media))
+            if len(files):
                 return files
             problem = "it shows no files in the folders of the clips"
         except OSError as error:
@@ -145,12 +140,12 @@ def _files_below(clips: Annotations, *, follow_links: bool, frame_rate: float | 
     return named
 
 
-def _list_near(named: Any, root: str, frames: FrameFolders | None, *, follow_links: bool) -> Any:
-    list_all = list_files if frames is None else frames.list_files
+def _list_near(named: Any, media: MediaRoot, takes_folder: Callable[[str], bool] | None) -> Any:
     plain = to_plain_paths(named)
-    paths = pc.unique(pa.concat_arrays([named, plain, without_root(plain, root)])).to_pylist()
+    paths = pc.unique(pa.concat_arrays([named, plain, without_root(plain, media.url)])).to_pylist()
     if len({path.rpartition("/")[0] for path in paths}) <= MAX_LISTED_FOLDERS:
-        files = list_all(root, follow_links=follow_links, enters=folders_near(paths, with_frames=frames is not None))
+        with_frames = takes_folder is not None or media.frame_rate_hz is not None
+        files = media.listing(takes_folder=takes_folder, enters=folders_near(paths, with_frames=with_frames)).files
         if not pairs_by_stem(files):
             return files
-    return list_all(root, follow_links=follow_links)
+    return media.listing(takes_folder=takes_folder).files

@@ -8,6 +8,7 @@ from typing import Any
 import numpy as np
 
 from gblend.inference.sources import Source
+from gblend.pipelines.media.root import MediaRoot
 
 SIDE_PX, FPS, RATE_HZ = 64, 8, 16_000
 
@@ -29,4 +30,5 @@ def example_source(length_s: float) -> Source:
         samples = av.AudioFrame.from_ndarray(rng.integers(-3000, 3000, (1, seconds * RATE_HZ), np.int16), layout="mono")
         samples.sample_rate, samples.pts = RATE_HZ, 0
         file.mux([*audio.encode(samples), *audio.encode(), *video.encode()])
-    return Source(name="an example clip", root="", uri="example.mkv", contents=contents.getvalue(), text="An example.")
+    entry = MediaRoot().entry("example.mkv")
+    return Source(name="an example clip", entry=entry, contents=contents.getvalue(), text="An example.")

@@ -41,21 +41,16 @@ class FileDecoder:
 
     def decode(self, sources: Sequence[Source], decoder: DecoderClient) -> Iterator[DecodedFile]:
         """Decode the clips of one file in a separate process."""
-        if not sources[0].uri:
+        if not sources[0].entry.uri:
             yield from [EMPTY_FOLDER] * len(sources)
             return
         clips = [ClipRequest(clip_id="clip", start_s=each.start_s, end_s=each.end_s) for each in sources]
-        rate_hz = sources[0].frame_rate_hz
-        with (
-            sources[0].on_disk() as file,
-            decoder.measured(file.uri, job := file.in_job(self.job), frame_rate_hz=rate_hz) as stated,
-        ):
+        job = self.job
+        with sources[0].on_disk() as file, decoder.measured(file.entry, job.limits) as stated:
             if isinstance(stated, ClipFailure):
                 yield from [stated] * len(sources)
                 return
-            request = SourceRequest(
-                uri=file.uri, clips=(), modalities=job.features.modalities, audio=file.audio, frame_rate_hz=rate_hz
-            )
+            request = SourceRequest(entry=file.entry, clips=(), modalities=job.features.modalities, audio=file.audio)
 
             def decode(some: Sequence[ClipRequest]) -> Iterator[EncodedClip | ClipFailure]:
                 return self._request(replace(request, clips=tuple(some)), job, decoder)

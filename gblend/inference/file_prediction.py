@@ -62,7 +62,7 @@ def decode_job(trained: TrainedNetwork, *, limits: DecodeLimits, raft_weights: s
         features = replace(features, flow=resolve_flow_spec(flow))
     if features.is_sparse and limits == LIMITS:
         limits = SPARSE_LIMITS
-    return DecodeJob(videos="", features=features, limits=limits, window_s=trained.inputs.clip_s or None)
+    return DecodeJob(features=features, limits=limits, window_s=trained.inputs.clip_s or None)
 
 
 def predict_files(
@@ -181,9 +181,7 @@ def _decode_ahead(
     file is read once. With ``only_remote``, local files are not decoded ahead: without a spare core, that takes a
     quarter more CPU time and ends no sooner.
     """
-    by_file = groupby(
-        sources, key=lambda each: (each.root, each.uri, each.audio, each.frame_rate_hz) if each.is_segment else object()
-    )
+    by_file = groupby(sources, key=lambda each: (each.entry, each.audio) if each.is_segment else object())
     files = ([*clips] for _, clips in by_file) if most else ([source] for source in sources)
     waiting = deque[tuple[Source, Future[Decoded]]]()
 
@@ -203,7 +201,7 @@ def _decode_ahead(
                 yield from zip(clips, read_ahead(read_segments(clips)), strict=True)
             else:
                 waiting.append((clips[0], pool.submit(_read, clips[0], reader, decoders)))
-                yield from finished(leaving=0 if only_remote and "://" not in clips[0].root else most)
+                yield from finished(leaving=0 if only_remote and "://" not in clips[0].entry.root.url else most)
         yield from finished(leaving=0)
 
 
@@ -216,7 +214,7 @@ def _read(source: Source, reader: FileDecoder, decoders: DecoderPool) -> Decoded
         return ClipFailure.from_error(BadSpanError("a file of tensors has no times; leave start and end empty"))
     try:
         with source.on_disk() as file:
-            tensors, _ = read_tensors_of_clip(file.root, file.uri, reader.job.limits, follow_links=file.follow_links)
+            tensors, _ = read_tensors_of_clip(file.entry, reader.job.limits)
     except DecodeError as error:
         return ClipFailure.from_error(error)
     return FeatureClip(name=source.name, tensors=tensors)
@@ -230,7 +228,7 @@ def _predict_source(source: Source, decoded: Decoded, model: LoadedModel, views:
     encoders, trained, text, notes = model.encoders(), model.trained, source.text, [decoded.note]
     if text is None and source.contents is None and any(encoder.reads == "text" for encoder in encoders.values()):
         try:
-            text = read_text_beside(*source.root_and_name, follow_links=source.follow_links)
+            text = read_text_beside(source.named_entry)
         except (ValueError, DecodeError) as error:
             notes.append(f"the text beside it cannot be read: {error}")
     with computing():

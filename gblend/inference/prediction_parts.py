@@ -102,7 +102,7 @@ def plan_parts(clips: Sequence[Clip], *, held: np.ndarray, taken: Iterable[str])
     """
     sources = [clip.source for clip in clips]
     columns = {
-        "uri": pa.array([repr((source.root, source.uri)) for source in sources], pa.string()),
+        "uri": pa.array([repr((source.entry.root.url, source.entry.uri)) for source in sources], pa.string()),
         "split": pa.repeat("test", len(sources)),
         **{name: pa.array([getattr(each, name) for each in sources], pa.float64()) for name in ("start_s", "end_s")},
     }
@@ -217,7 +217,7 @@ def _write_on_cluster(
 
     rows = [{"at": at, "part": pickle.dumps(part)} for at, part in enumerate(parts)]
     first = parts[0].clips[0].source
-    expected = expect_prediction(writer.model.trained, root=first.root, uri=first.uri)
+    expected = expect_prediction(writer.model.trained, first.entry)
     with closing(spread_rows(rows, PredictPart, arguments, device=device, expectations=expected)) as results:
         for row in results:
             if row["error"]:

@@ -29,18 +29,18 @@ from gblend.pipelines.annotations.files import (
     clip_paths,
     explain_files,
     is_utf8,
-    list_files,
     media_paths,
 )
-from gblend.pipelines.annotations.frame_folders import FrameFolders, explain_frames, lie_beside_flow, require_frame_rate
+from gblend.pipelines.annotations.frame_folders import explain_frames, lie_beside_flow
 from gblend.pipelines.annotations.match_files import index_in, without_extensions
 from gblend.pipelines.annotations.source_names import are_frames
 from gblend.pipelines.annotations.text_beside import ENDINGS
-from gblend.pipelines.decoding.clip_types import AudioFile, ClipFailure, DecodeJob
-from gblend.pipelines.decoding.frame_names import is_frame_folder, split_source, without_extension
+from gblend.pipelines.decoding.clip_types import AudioFile, ClipFailure
+from gblend.pipelines.media.listing import Listing
+from gblend.pipelines.media.names import is_frame_folder, split_source, without_extension
+from gblend.pipelines.media.root import MediaEntry, MediaRoot
 from gblend.pipelines.settings import TENSOR_EXTENSIONS
 from gblend.storage.files import is_directory, list_directory, one_line_no_space
-from gblend.storage.paths import absolute
 from gblend.storage.scratch import process_scratch
 from gblend.storage.store_errors import is_refused
 from gblend.storage.urls import WEB, check_url, hide_signature, whole_link
@@ -48,9 +48,7 @@ from gblend.storage.urls import WEB, check_url, hide_signature, whole_link
 logger = logging.getLogger(__name__)
 
 EMPTY_FOLDER = ClipFailure(stage="open", reason="missing-file", message="the folder holds no media file")
-"""Outcome of a `Source` without ``uri``."""
-
-UNUSED_RATE = "--frame-rate changes nothing without --format label-studio or a folder of frames; leave it out"
+"""Outcome of a `Source` whose entry has no ``uri``."""
 
 UNNAMED = "<bytes>"
 """Name of bytes or of an open file without a name."""
@@ -76,16 +74,12 @@ class Source:
 
     name: str
     """Path as the user gave it, or as it was found in a folder."""
-    root: str
-    """Directory, as a path or URL, that links must not leave."""
-    uri: str
-    """Path below ``root``. Empty for a folder without media files."""
+    entry: MediaEntry
+    """Where it lies. Its ``uri`` is empty for a folder without media files."""
     audio: AudioFile | None = None
     """The audio file of a video, paired as `gblend manifest folder` does."""
-    follow_links: bool = False
-    """Whether links may leave ``root`` after all."""
     contents: Any = None
-    """The bytes, or an open file, in place of ``root``. ``uri`` then only has the extension."""
+    """The bytes, or an open file, in place of a root. The entry then only has the extension."""
     clip_id: str | None = None
     """The id of the clip, if it comes from a table."""
     start_s: float | None = None
@@ -93,25 +87,26 @@ class Source:
     text: str | None = None
     """The clip's text in its table, for a text encoder.
     None: the text of a sidecar file."""
-    frame_rate_hz: float | None = None
-    """Frames per second, if ``uri`` is a folder of frames."""
 
     @property
     def is_tensors(self) -> bool:
         """Whether the file holds feature tensors."""
-        return self.uri.lower().endswith(TENSOR_EXTENSIONS)
+        return self.entry.uri.lower().endswith(TENSOR_EXTENSIONS)
 
     @property
     def is_segment(self) -> bool:
         """Whether the clip is a part of a media file."""
         return (self.start_s is not None or self.end_s is not None) and not self.is_tensors
 
-    def files(self, *, with_text: bool) -> list[tuple[str, str]]:
-        """Return root and path of the file, of its audio file, and of its possible sidecar text files."""
-        root, name = self.root_and_name
-        texts = [(root, without_extension(name) + ending) for ending in ENDINGS if with_text]
-        audio = [(self.audio.root or self.root, self.audio.uri)] if self.audio else []
-        return [(self.root, self.uri), *audio, *texts]
+    def files(self, *, with_text: bool) -> list[MediaEntry]:
+        """Return the entries of the file, of its audio file, and of its possible sidecar text files."""
+        files = [self.entry]
+        if self.audio is not None:
+            files.append(self.audio.entry_beside(self.entry))
+        if with_text:
+            named = self.named_entry
+            files += [named.root.entry(without_extension(named.uri) + ending) for ending in ENDINGS]
+        return files
 
     @contextmanager
     def on_disk(self) -> Iterator["Source"]:
@@ -121,61 +116,49 @@ class Source:
             return
         if getattr(self.contents, "closed", False):
             raise InputError(f"{self.name} was closed before it was predicted; keep it open, or pass its bytes")
+        uri = self.entry.uri
         with tempfile.TemporaryDirectory(dir=process_scratch()) as folder:
             with one_line_no_space(folder, "make room or set TMPDIR to where there is some"):
-                with open(f"{folder}/{self.uri}", "wb") as file:
+                with open(f"{folder}/{uri}", "wb") as file:
                     shutil.copyfileobj(_as_file(self.contents), file)
-                with open(file.name, "rb") as written:
-                    uri = self.uri + ("" if "." in self.uri else _extension_by_content(written.read(HEAD_BYTES)))
+                if "." not in uri:
+                    with open(file.name, "rb") as written:
+                        uri += _extension_by_content(written.read(HEAD_BYTES))
             os.rename(file.name, f"{folder}/{uri}")
-            yield replace(self, root=folder, uri=uri, contents=None)
+            yield replace(self, entry=MediaRoot(url=folder).entry(uri), contents=None)
 
     def for_workers(self) -> "Source":
         """Return the source in a form that can be sent to other machines."""
         if self.contents is None:
-            return replace(self, root=absolute(self.root))
+            return replace(self, entry=self.entry.absolute())
         return replace(self, contents=_as_file(self.contents).read())
 
-    def in_job(self, job: DecodeJob) -> DecodeJob:
-        """Return the settings for decoding this file."""
-        # A decoder outlives the call, and stays in the directory in which it was started.
-        return replace(job, videos=absolute(self.root), follow_links=self.follow_links)
-
     @property
-    def root_and_name(self) -> tuple[str, str]:
-        """The folder in which the user sees the file, and its path there.
-
-        Symbolic links are not resolved.
-        """
-        if "://" in self.name or self.name == f"{self.root.rstrip('/')}/{self.uri}":
-            return self.root, self.uri
+    def named_entry(self) -> MediaEntry:
+        """The entry in the folder in which the user sees it. Symbolic links are not resolved."""
+        root, uri = self.entry.root, self.entry.uri
+        if "://" in self.name or self.name == f"{root.url.rstrip('/')}/{uri}":
+            return self.entry
         folder, name = os.path.split(os.path.abspath(self.name))
-        return folder, name + "/" * is_frame_folder(self.uri)
+        return replace(self.entry, root=root.at(folder), uri=f"{name}/" if self.entry.kind == "frames" else name)
 
     def error_text(self, failure: ClipFailure) -> str:
         """Explain why the file cannot be predicted."""
-        is_missing = failure.reason == "missing-file" and self.uri
+        is_missing = failure.reason == "missing-file" and self.entry.uri
         return f"there is no file {self.name}" if is_missing else failure.message
 
 
-def sources_below(
-    root: str, uris: list[str], files: pa.Array, *, follow_links: bool, frame_rate: float | None = None
-) -> Iterator[Source]:
+def sources_below(media: MediaRoot, uris: list[str], files: pa.Array) -> Iterator[Source]:
     """Yield a source for each of ``uris`` below a root, paired with its audio file among ``files``."""
     audio = {uri: AudioFile(uri=path) for uri, path in audio_beside(pa.array(uris, pa.string()), files).items()}
     for uri in uris:
-        rate_hz = float(frame_rate) if frame_rate and is_frame_folder(uri) else None
-        yield Source(
-            name=uri, root=root, uri=uri, audio=audio.get(uri), follow_links=follow_links, frame_rate_hz=rate_hz
-        )
+        yield Source(name=uri, entry=media.entry(uri), audio=audio.get(uri))
 
 
-def sources_of(
-    files: Iterable[Any], *, follow_links: bool = False, tensors: bool = False, frame_rate: float | None = None
-) -> Iterator[Source]:
+def sources_of(files: Iterable[Any], media: MediaRoot, *, tensors: bool = False) -> Iterator[Source]:
     """Yield a source for each file, a folder's files ordered by path.
 
-    ``tensors``: folders may hold feature files.
+    The rules of ``media`` apply to each. ``tensors``: folders may hold feature files.
     """
     audio_in_store = cache(_audio_in_store)
     for file in files:
@@ -191,7 +174,7 @@ def sources_of(
         check_url(name)
         remote = "://" in name
         if is_folder(name):
-            yield from _sources_in(name, follow_links=follow_links, tensors=tensors, frame_rate=frame_rate)
+            yield from _sources_in(media.at(name), tensors=tensors)
             continue
         if name.startswith(WEB):
             yield _source_on_web(name)
@@ -204,7 +187,7 @@ def sources_of(
         else:
             changed_ns = os.stat(folder).st_mtime_ns if os.access(folder, os.R_OK) and os.path.isdir(folder) else 0
             audio = _audio_in(folder, changed_ns).get(own_name)
-        yield Source(name=name, root=root or "/", uri=uri, audio=audio, follow_links=follow_links)
+        yield Source(name=name, entry=media.at(root or "/").entry(uri), audio=audio)
 
 
 def _source_on_web(url: str) -> Source:
@@ -214,7 +197,7 @@ def _source_on_web(url: str) -> Source:
     """
     address, mark, query = whole_link(url).partition("?")
     folder, _, name = address.rpartition("/")
-    return Source(name=str(url), root=folder + mark + query, uri=unquote(name))
+    return Source(name=str(url), entry=MediaRoot(url=folder + mark + query).entry(unquote(name)))
 
 
 def is_folder(name: str) -> bool:
@@ -247,49 +230,55 @@ def _source_of_contents(contents: Any) -> Source:
     name = getattr(contents, "name", None)
     name = name if isinstance(name, str) else UNNAMED
     extension = re.search(r"\.[A-Za-z0-9]{1,5}$", name)
-    return Source(name=name, root="", uri=UPLOAD + (extension[0] if extension else ""), contents=contents)
+    uri = UPLOAD + extension[0] if extension else UPLOAD
+    return Source(name=name, entry=MediaRoot().entry(uri), contents=contents)
 
 
 def _extension_by_content(head: bytes) -> str:
     return next((extension for pattern, extension in EXTENSIONS if re.match(pattern, head, re.DOTALL)), "")
 
 
-def _sources_in(folder: str, *, follow_links: bool, tensors: bool, frame_rate: float | None) -> Iterator[Source]:
-    notes, frames = list[str](), FrameFolders()
-    files = (frames.list_files if frame_rate else list_files)(folder, note=notes.append, follow_links=follow_links)
-    notes += [*frames.flow_notes, *frames.unclear_notes]
-    if frame_rate and frames.root_has_frames and not frames.lengths:
+def _sources_in(media: MediaRoot, *, tensors: bool) -> Iterator[Source]:
+    listing = media.listing()
+    folder, files, frames, notes = media.url, listing.files, listing.frames, list(listing.notes)
+    if frames is not None:
+        notes += [*frames.flow_notes, *frames.unclear_notes]
+    if frames is not None and frames.is_root_a_video:
+        if inner := sorted(frames.lengths):
+            notes.append(f"{folder} is a folder of frames, so the folders in it are left out: {shorten(inner)}")
         for note in notes:
             logger.warning(f"note: {note}")
-        yield _source_of_frames(folder, files, frame_rate=float(frame_rate), follow_links=follow_links)
+        yield _source_of_frames(listing)
         return
     has_tensors = tensors and are_media(files, TENSOR_EXTENSIONS).any()
     clips = files.filter(pa.array(are_media(files, TENSOR_EXTENSIONS))) if has_tensors else clip_paths(files)
     beside_video = lie_beside_video(clips)  # As for `gblend manifest folder`, these are no clips.
     if beside_video.any():
         notes.append(f"{beside_video.sum()} audio files beside a video of the same name are used where it has no audio")
-    if not frame_rate:
+    if frames is None:
         notes += _frame_notes(folder, files, clips)
     for note in (*notes, *_left_out_notes(folder, files, clips)):
         logger.warning(f"note: {note}")
     uris = clips.filter(pa.array(~beside_video)).to_pylist()
     if not uris:
-        yield Source(name=folder, root=folder, uri="")
-    for source in sources_below(folder, uris, clips, follow_links=follow_links, frame_rate=frame_rate):
-        yield replace(source, name=f"{folder.rstrip('/')}/{source.uri}")
+        yield Source(name=folder, entry=media.entry(""))
+    for source in sources_below(media, uris, clips):
+        yield replace(source, name=f"{folder.rstrip('/')}/{source.entry.uri}")
 
 
-def _source_of_frames(folder: str, files: Any, *, frame_rate: float, follow_links: bool) -> Source:
+def _source_of_frames(listing: Listing) -> Source:
     """Return the source of a folder of frames that the user names, with the audio file in it or beside it."""
+    folder = listing.root.url
     is_remote = "://" in folder
     root, uri = split_source((folder.rstrip("/") if is_remote else os.path.realpath(folder)) + "/")
     parent, name = (root, uri) if is_remote else split_source(os.path.abspath(folder) + "/")
     beside = _names_in_store(parent) if is_remote else os.listdir(parent) if os.access(parent, os.R_OK) else []
-    near = filter(is_utf8, [name, *beside, *(name + path for path in media_paths(files).to_pylist())])
+    inside = [name + path for path in media_paths(listing.files).to_pylist() if not is_frame_folder(path)]
+    near = filter(is_utf8, [name, *beside, *inside])
     paths = pa.array(near, pa.string())
     paired = audio_beside(paths[:1], paths).get(name)
     audio = AudioFile(uri=paired, root="" if is_remote else parent) if paired else None
-    return Source(name=folder, root=root, uri=uri, audio=audio, follow_links=follow_links, frame_rate_hz=frame_rate)
+    return Source(name=folder, entry=listing.root.at(root).entry(uri), audio=audio)
 
 
 def _frame_notes(folder: str, files: Any, clips: Any) -> list[str]:
@@ -345,17 +334,22 @@ def _audio_in(folder: str, changed_ns: int) -> dict[str, AudioFile]:
     return {video: AudioFile(uri=audio, root=folder) for video, audio in audio_beside(names, names).items()}
 
 
-def find_sources(
-    files: Any, *, follow_links: bool = False, tensors: bool = False, frame_rate: float | None = None
-) -> tuple[Iterable[Source], int | None]:
+def find_sources(files: Any, media: MediaRoot, *, tensors: bool = False) -> tuple[Iterable[Source], int | None]:
     """Return the files and their number. An iterator may have no end, so it is not read ahead, and has no number."""
     if isinstance(files, Mapping) or (getattr(files, "ndim", 1) > 1):
         raise InputError(f"files must be media files, got a {type(files).__name__}; `predict` also takes features")
     if isinstance(files, str | os.PathLike) or _has_contents(files) or not isinstance(files, Iterable):
         files = [files]
-    require_frame_rate(frame_rate)
-    found = sources_of(files, follow_links=follow_links, tensors=tensors, frame_rate=frame_rate)
+    found = sources_of(files, media, tensors=tensors)
     if isinstance(files, Iterator):
         return found, None
     sources = list(found)
     return sources, len(sources)
+
+
+def require_used_rate(media: MediaRoot, sources: Iterable[Source]) -> None:
+    """Raise `InputError` if the user has given a frame rate, and no source is a folder of frames."""
+    if media.frame_rate_hz is not None and not any(source.entry.kind == "frames" for source in sources):
+        raise InputError(
+            "--frame-rate changes nothing without --format label-studio or a folder of frames; leave it out"
+        )

@@ -1,6 +1,7 @@
 """Directories of predictions that former releases wrote, in today's form."""
 
 from collections.abc import Mapping, Sequence
+from dataclasses import replace
 from hashlib import sha256
 from typing import Any
 
@@ -10,11 +11,10 @@ import pyarrow as pa
 from gblend.inference.clip_keys import Clip, clip_key
 from gblend.inference.prediction import Prediction
 from gblend.inference.prediction_files import NUMBER, TEXT
-from gblend.pipelines.shards.media_digests import of_samples
+from gblend.pipelines.media.digests import FileVersion
 from gblend.schemas import Task
 from gblend.schemas.heads import head_name
 from gblend.storage.documents import read_optional, write_json
-from gblend.storage.files import is_local
 
 FORMER_KEYS_FILE = "_inputs.json"
 """Keys of the parts that release 0.3.0 wrote without any, by part. So these parts need not be written again."""
@@ -52,9 +52,9 @@ def upgrade_keys(
     return {name: [upgraded.get(key, key) for key in of_part] for name, of_part in keys.items()}
 
 
-def _sampled_versions(clip: Clip) -> list[str | None]:
+def _sampled_versions(clip: Clip) -> list[FileVersion | None]:
     """Return the versions as releases up to 0.5.0 knew them, which hashed no file whole."""
-    return [version and of_samples(version) for version in clip.versions]
+    return [version and replace(version, digest=version.digest.of_samples()) for version in clip.versions]
 
 
 def _former_keys(directory: str, tables: Mapping[str, pa.Table], clips: Sequence[Clip]) -> dict[str, list[str]]:
@@ -70,7 +70,9 @@ def _former_keys(directory: str, tables: Mapping[str, pa.Table], clips: Sequence
         text = ", ".join(_former_text(row, clip) for row, clip in pairs)
         if sha256(f"[{text}]".encode()).hexdigest()[:16] in name:
             # It knew no versions of remote files, and so tried the failed ones again.
-            added[name] = ["" if row["reason"] and not is_local(clip.source.root) else clip.key for row, clip in pairs]
+            added[name] = [
+                "" if row["reason"] and not clip.source.entry.root.is_local else clip.key for row, clip in pairs
+            ]
     if added:
         write_json(path, known | added)
     return known | added
@@ -78,11 +80,11 @@ def _former_keys(directory: str, tables: Mapping[str, pa.Table], clips: Sequence
 
 def _former_text(row: Mapping[str, Any], clip: Clip) -> str:
     """Return what release 0.3.0 hashed of a clip: the ``repr`` of its classes at that time."""
-    each, paired = clip.source, clip.source.audio
+    each, paired, root = clip.source, clip.source.audio, clip.source.entry.root
     audio = paired and f"AudioFile(uri={paired.uri!r}, replaces_track={paired.replaces_track}, root={paired.root!r})"
-    versions = _sampled_versions(clip) if is_local(each.root) else [None] * len(clip.versions)
+    versions = [str(version) if version and root.is_local else None for version in _sampled_versions(clip)]
     return (
-        f"({row['row']}, Source(name={each.name!r}, root={each.root!r}, uri={each.uri!r}, audio={audio}, "
-        f"follow_links={each.follow_links}, contents=None, clip_id={row['clip_id']!r}, start_s={each.start_s}, "
+        f"({row['row']}, Source(name={each.name!r}, root={root.url!r}, uri={each.entry.uri!r}, audio={audio}, "
+        f"follow_links={root.follow_links}, contents=None, clip_id={row['clip_id']!r}, start_s={each.start_s}, "
         f"end_s={each.end_s}, text={each.text!r}), {versions})"
     )

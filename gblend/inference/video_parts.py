@@ -41,17 +41,15 @@ from gblend.pipelines.decoding.clip_types import (
     SourceRequest,
 )
 from gblend.pipelines.decoding.errors import DecoderCrashError, OutOfMemoryError, TooSlowError
-from gblend.pipelines.decoding.frame_names import is_frame_folder, split_source
-from gblend.pipelines.decoding.local_media import local_media
 from gblend.pipelines.decoding.stored_shape import TOLERANCE_S
 from gblend.pipelines.decoding.subprocess_client import DecoderClient, shared_decoder
 from gblend.pipelines.features.flow_timing import frames_ahead
+from gblend.pipelines.media.root import MediaEntry
 from gblend.pipelines.read_ahead import read_ahead
 from gblend.runs.trained_network import TrainedNetwork
 from gblend.schemas import FeatureSpec
 from gblend.schemas.bursts import plan_bursts, spread
 from gblend.schemas.flow import PAIR_RATE_HZ
-from gblend.storage.files import is_local
 from gblend.storage.flac import to_flac, to_waveform
 
 PART_S = 10.0
@@ -120,12 +118,7 @@ class VideoPart:
 
 
 def decode_video(
-    uri: str,
-    job: DecodeJob,
-    window: SlidingWindow,
-    *,
-    audio: AudioFile | None = None,
-    frame_rate_hz: float | None = None,
+    entry: MediaEntry, job: DecodeJob, window: SlidingWindow, *, audio: AudioFile | None = None
 ) -> Iterator[VideoPart]:
     """Yield the parts of a video, each while the next one is decoded. A remote video is downloaded once.
 
@@ -135,25 +128,15 @@ def decode_video(
         DecodeError: There is no such file, or it cannot be fetched.
     """
     with ExitStack() as files:
-
-        def fetch(root: str, path: str) -> tuple[str, str]:
-            file = local_media(root, path, max_bytes=job.limits.max_file_bytes, follow_links=job.follow_links)
-            local = files.enter_context(file)
-            # Frames may be links to anywhere below the root, so that stays.
-            return (root, path) if is_frame_folder(path) and is_local(root) else split_source(local)
-
-        folder, name = fetch(job.videos, uri)
+        path = files.enter_context(entry.on_disk(max_bytes=job.limits.max_file_bytes))
         if audio is not None:
-            audio_folder, audio_name = fetch(audio.root or job.videos, audio.uri)
-            audio = replace(audio, root=audio_folder, uri=audio_name)
-        job = replace(job, videos=folder, features=job.features.as_dense())  # Windows begin anywhere.
+            audio_file = audio.entry_beside(entry).on_disk(max_bytes=job.limits.max_file_bytes)
+            audio = audio.copied_to(files.enter_context(audio_file))
+        if not entry.root.is_local:
+            entry = entry.copied_to(path)
+        job = replace(job, features=job.features.as_dense())  # Windows begin anywhere.
         source = SourceRequest(
-            uri=name,
-            clips=(),
-            modalities=job.features.modalities,
-            threads=DECODER_THREADS,
-            audio=audio,
-            frame_rate_hz=frame_rate_hz,
+            entry=entry, clips=(), modalities=job.features.modalities, threads=DECODER_THREADS, audio=audio
         )
         yield from read_ahead(_decode_local(shared_decoder(), source, job, window))
 
@@ -161,7 +144,7 @@ def decode_video(
 def _decode_local(
     decoder: DecoderClient, source: SourceRequest, job: DecodeJob, window: SlidingWindow
 ) -> Iterator[VideoPart]:
-    stated = decoder.measure(source.uri, job.videos, follow_links=job.follow_links, frame_rate_hz=source.frame_rate_hz)
+    stated = decoder.measure(source.entry)
     video_s, seen_s, longest_s = stated.length_s, 0.0, job.limits.max_duration_s
     if window.every_s > longest_s and (video_s is None or video_s < window.every_s / 2):
         # The video may end before the first window, and no part is long enough to tell. Shorter steps show about where.

@@ -11,10 +11,10 @@ from gblend.data.clip_index import ClipIndex
 from gblend.data.shard_reader import ClipReader
 from gblend.pipelines.decoding.clip_types import VideoLength
 from gblend.pipelines.decoding.subprocess_client import DecoderClient
+from gblend.pipelines.media.root import MediaRoot
 from gblend.results.score_warnings import FileProperty
 from gblend.schemas import DatasetInfo
 from gblend.schemas.tables import AUDIO_URI
-from gblend.storage.files import Store
 
 WIDTH_UNIT = 100_000
 """A resolution is one number: the width in this unit, plus the height."""
@@ -39,7 +39,7 @@ def _are_images(contents: pa.Table) -> np.ndarray:
 
 
 def file_properties(
-    contents: pa.Table, uris: Sequence[str], *, videos: str, is_portrait: Sequence[bool]
+    contents: pa.Table, uris: Sequence[str], *, media: MediaRoot, is_portrait: Sequence[bool]
 ) -> list[FileProperty]:
     """Return what `read_contents` tells, and what the files state if they are local. Others would need a download."""
     has_rgb, has_audio, is_silent = (contents[name].to_numpy() for name in ("has_rgb", "has_audio", "silent"))
@@ -49,12 +49,12 @@ def file_properties(
         FileProperty(name="kind of file", values=1.0 * _are_images(contents), format=_kind_text),
         FileProperty(name="presence of audio", values=1.0 * is_audible, format=lambda has: "audio" if has else "none"),
     ]
-    if not videos or not Store(videos).is_local:
+    if not media.url or not media.is_local:
         return found
     paired = contents[AUDIO_URI].to_pylist() if AUDIO_URI in contents.column_names else [None] * len(uris)
     audio_uris = [audio or uri for audio, uri in zip(paired, uris, strict=True)]
     with closing(DecoderClient()) as decoder:
-        stated = {uri: _measure(decoder, Store(videos), uri) for uri in {*uris, *audio_uris}}
+        stated = {uri: decoder.measure(media.entry(uri)) for uri in {*uris, *audio_uris}}
     files = [stated[uri] for uri in uris]
     sizes = [*map(_resolution, files, is_portrait)]
     rates = np.array([each.frames_per_s for each in files], dtype=float).round()
@@ -67,11 +67,6 @@ def file_properties(
         FileProperty(name="dynamic range", values=are_hdr, format=lambda is_hdr: "HDR" if is_hdr == 1 else "SDR"),
         FileProperty(name="sample rate", values=sample_rates, format="{:g} Hz".format),
     ]
-
-
-def _measure(decoder: DecoderClient, videos: Store, uri: str) -> VideoLength:
-    """Measure the file of a stored clip. If it lies behind a link, the user has allowed that."""
-    return decoder.measure(uri, videos.root, follow_links=True)
 
 
 def _kind_text(is_image: float) -> str:

@@ -219,7 +219,7 @@ def use_command(run: FinishedRun, *, directory: str, data: str) -> str:
 def example_file(data: str) -> str:
     """Return an example file name for the kind of media in a dataset; a video if the dataset cannot be read."""
     from gblend.pipelines.annotations.files import AUDIO_EXTENSIONS  # Only here, as above.
-    from gblend.pipelines.decoding.clip_types import IMAGE_EXTENSIONS
+    from gblend.pipelines.media.names import IMAGE_EXTENSIONS
 
     info = find_dataset_info(data)
     shard = next((shard.name for shard in info.shards if shard.clips), "") if info is not None else ""

@@ -16,6 +16,7 @@ from gblend.data.run_data import HOLDOUT_SPLIT, RunData, load_run_data
 from gblend.data.stored_clip_dataset import StoredClipDataset
 from gblend.embedding.extractor import run_of
 from gblend.errors import InputError, shorten
+from gblend.pipelines.media.digests import Digest
 from gblend.runs.dataset_location import find_dataset, is_copy_of_dataset
 from gblend.runs.finished_runs import read_run
 from gblend.runs.seen_clips import (
@@ -57,7 +58,8 @@ def seen_by(run: str, *, data: str = "") -> list[SeenClips]:
     if exists(path := f"{run}/{SEEN_FILE}"):
         return [replace(seen, run=seen.run or run) for seen in read_seen(path)]
     if exists(path := f"{run}/{FORMER_FILE}"):
-        return [seen_files(read_object(path), run=run)]
+        digests = {uri: Digest.parse(text) for uri, text in read_object(path).items()}
+        return [seen_files(digests, run=run)]
     source = ""
     try:
         stored = read_run(run).config

@@ -21,7 +21,9 @@ from jaxtyping import Bool, Int64
 from gblend.data.run_data import RunData, join_clips
 from gblend.data.stored_clip_dataset import StoredClipDataset
 from gblend.errors import InputError
-from gblend.pipelines.shards.media_digests import VARIABLE_RATE, Digest, of_samples, read_digests
+from gblend.pipelines.media.digests import NO_DIGEST, VARIABLE_RATE, Digest
+from gblend.pipelines.media.names import is_frame_folder
+from gblend.pipelines.shards.media_digests import read_digests
 from gblend.schemas.layout import feature_file
 from gblend.storage.documents import DAMAGED
 from gblend.storage.files import Store, read_bytes, write_bytes
@@ -45,8 +47,8 @@ class ScoredClips:
     clip_ids: Sequence[str]
     uris: Sequence[str]
     """The file of each clip."""
-    digests: Mapping[str, str]
-    """By file (`gblend.pipelines.shards.media_digests`). Files on web servers and rows of tables have none."""
+    digests: Mapping[str, Digest]
+    """By file. Files on web servers and rows of tables have none."""
     tensors: Mapping[str, Keys] = field(default_factory=dict)
     """By modality, the key of each clip's values."""
 
@@ -83,14 +85,15 @@ class SeenClips:
     def match(self, clips: ScoredClips) -> Matches:
         """Compare clips with the training clips.
 
-        >>> seen = seen_files({"cat/a.jpg": "1f", "cat/b.jpg": "2f"})
-        >>> digests = {"copy.jpg": "1f", "a.jpg": "3f", "b.jpg": "9 ETag 4f", "c.jpg": "9 ETag 5f"}
+        >>> seen = seen_files({"cat/a.jpg": Digest.parse("1f"), "cat/b.jpg": Digest.parse("2f")})
+        >>> texts = {"copy.jpg": "1f", "a.jpg": "3f", "b.jpg": "9 ETag 4f", "c.jpg": "9 ETag 5f"}
+        >>> digests = {uri: Digest.parse(text) for uri, text in texts.items()}
         >>> matches = seen.match(ScoredClips(clip_ids="wxyz", uris=[*digests], digests=digests))
         >>> [mask.nonzero()[0].tolist() for mask in (matches.same, matches.same_name, matches.incomparable)]
         [[0], [2], [3]]
         """
         nothing = np.zeros(len(clips.uris), bool)
-        digests = [clips.digests.get(uri, "") for uri in clips.uris]
+        digests = [clips.digests.get(uri, NO_DIGEST) for uri in clips.uris]
         same, same_samples = self._match_digests(clips.uris, digests)
         if modalities := self._shared_tensors(clips):
             same |= self._match_values(clips, modalities)
@@ -99,10 +102,9 @@ class SeenClips:
         same_name = nothing.copy()
         # A run that knows only tensors cannot recognize clips without them.
         incomparable = np.full(len(clips.uris), bool(self.tensors) and not self.stores)
-        parsed = [Digest.parse(digest) for digest in digests]
         for store in self.stores:
-            is_same_store = np.array([digest.store == store for digest in parsed], bool)
-            is_comparable = is_same_store & np.array([digest.is_of_contents for digest in parsed], bool)
+            is_same_store = np.array([digest.store == store for digest in digests], bool)
+            is_comparable = is_same_store & np.array([digest.is_of_contents for digest in digests], bool)
             if not is_comparable.all():
                 same_name |= ~is_comparable & self._has_name(clips.uris, store)
             incomparable |= ~is_same_store
@@ -119,17 +121,20 @@ class SeenClips:
             was_held_out |= self._count("held out", map(str, clips.tensors[name])) > 0
         return was_held_out
 
-    def _match_digests(self, uris: Sequence[str], digests: Sequence[str]) -> tuple[Mask, Mask]:
+    def _match_digests(self, uris: Sequence[str], digests: Sequence[Digest]) -> tuple[Mask, Mask]:
         """Return `Matches.same` and `Matches.same_samples`."""
         same, same_samples = np.zeros(len(uris), bool), np.zeros(len(uris), bool)
-        equal_counts = self._count("file", digests)
+        texts = [str(digest) for digest in digests]
+        equal_counts = self._count("file", texts)
         # Digests of earlier releases lack the part that covers the whole file, on either side.
-        sample_counts = self._count("file", map(of_samples, digests)) + self._count("samples", digests)
+        samples = [str(digest.of_samples()) for digest in digests]
+        sample_counts = self._count("file", samples) + self._count("samples", texts)
         for row in np.flatnonzero(equal_counts + sample_counts).tolist():
-            uri, digest = uris[row], Digest.parse(digests[row])
+            uri, digest = uris[row], digests[row]
+            has_variable_rate = is_frame_folder(uri) or uri.lower().endswith(VARIABLE_RATE)
             if not digest.is_of_contents:  # Other files may have the same size and time.
                 same[row] = bool(digest.store) and self._has_name([uri], digest.store)[0]
-            elif equal_counts[row] and (digest.is_of_whole_file or uri.lower().endswith((*VARIABLE_RATE, "/"))):
+            elif equal_counts[row] and (digest.is_of_whole_file or has_variable_rate):
                 same[row] = True
             else:
                 same[row] = sample_counts[row] == 1
@@ -186,13 +191,13 @@ def copies_of_tensors(clips: StoredClipDataset) -> Int64[np.ndarray, " clips"]:
     return np.where(sizes[sets] <= MAX_COPIES, firsts[sets], np.arange(len(keys)))
 
 
-def seen_files(files: Mapping[str, str], *, run: str = "") -> SeenClips:
-    """Describe training files, given each path's digest (`gblend.pipelines.shards.media_digests`) or empty string."""
+def seen_files(files: Mapping[str, Digest], *, run: str = "") -> SeenClips:
+    """Describe training files, given each path's digest or `NO_DIGEST`."""
     names_by_store: dict[str, list[str]] = {}
     for uri, digest in files.items():
-        names_by_store.setdefault(Digest.parse(digest).store, []).append(_file_name(uri))
-    digests = [digest for digest in files.values() if digest]
-    samples = [of_samples(digest) for digest in digests if of_samples(digest) != digest]
+        names_by_store.setdefault(digest.store, []).append(_file_name(uri))
+    digests = [str(digest) for digest in files.values() if digest != NO_DIGEST]
+    samples = [str(digest.of_samples()) for digest in files.values() if digest.whole]
     parts = [_keys("file", digests), _keys("samples", samples)]
     parts += [_keys(f"name {store}", set(names)) for store, names in names_by_store.items()]
     return SeenClips(run=run, stores=sorted(names_by_store), keys=np.sort(np.concatenate(parts)))
@@ -210,7 +215,7 @@ def seen_in_training(data: RunData, refit_splits: Sequence[str]) -> SeenClips:
 
     has_media = bool(data.inputs.features.modalities)
     digests = read_digests(Store(clips.reader.files.data))
-    files = seen_files({uri: digests.get(uri, "") for uri in clips.index.uris if has_media or uri in digests})
+    files = seen_files({uri: digests.get(uri, NO_DIGEST) for uri in clips.index.uris if has_media or uri in digests})
     parts = [files.keys]
 
     reads_media = has_media and data.inputs.not_in_videos != data.inputs.modalities

@@ -188,7 +188,9 @@ class Store:
         if self.is_web:
             return self._find_on_web("")
         paths = self.request("", lambda fs, root: fs.find(root))
-        return [path.lstrip("/").removeprefix(self.root.strip("/")).lstrip("/") for path in paths]
+        # The S3 console, s3fs-fuse and Hadoop write an empty object NAME/ for each folder.
+        files = (path for path in paths if not path.endswith("/"))
+        return [path.lstrip("/").removeprefix(self.root.strip("/")).lstrip("/") for path in files]
 
     def _find_on_web(self, folder: str) -> list[str]:
         """List page by page, because fsspec leaves out a directory whose connection fails."""

@@ -16,6 +16,7 @@ from gblend.errors import InputError
 from gblend.methods import is_custom
 from gblend.networks.backbones.hub import cached_revision
 from gblend.networks.pretrained import readable_path
+from gblend.pipelines.media.root import MediaEntry
 from gblend.pipelines.node_expectations import ACCESS, COPY, PACKAGES, expect_file, expect_media_store, expect_packages
 from gblend.process.node_check import Expectation, expect
 from gblend.runs.trained_network import TrainedNetwork
@@ -75,11 +76,11 @@ def _find_revision(name: str, of_driver: str) -> str | None:
     return f"revision {revision[:12]}" if revision else None
 
 
-def expect_prediction(trained: TrainedNetwork, *, root: str, uri: str) -> list[Expectation]:
+def expect_prediction(trained: TrainedNetwork, entry: MediaEntry | None) -> list[Expectation]:
     """Return what predictions expect, given one of their files. The model itself comes from the driver."""
     names = [name for source in trained.inputs.encoders.values() for name in (source.encoder, source.recogniser)]
     names += filter(is_custom, [trained.result.method])
-    return expect_models([*trained.config.custom_code().values(), *names]) + expect_media_store(root, uri)
+    return expect_models([*trained.config.custom_code().values(), *names]) + expect_media_store(entry)
 
 
 def expect_models(names: Iterable[str]) -> list[Expectation]:

@@ -10,8 +10,8 @@ clip by clip (clip_list.py).
 
 labels.py turns the text of labels into classes, and splits.py draws the splits that are not given. Then
 `gblend.pipelines.build_manifest` finds the file of every clip (match_files.py), writes the manifest, and reports which
-clips exist. frame_folders.py takes folders of frames for videos, and lengths.py compares videos with their annotated
-lengths.
+clips exist. frame_folders.py takes folders of frames for videos, frame_rates.py gives each its rate, and lengths.py
+compares videos with their annotated lengths.
 """
 
 from gblend.pipelines.annotations.class_names import class_list
@@ -19,9 +19,8 @@ from gblend.pipelines.annotations.events.cut_clips import CutConfig, CutVideos, 
 from gblend.pipelines.annotations.events.read_events import read_events
 from gblend.pipelines.annotations.events.videos import SourceVideos
 from gblend.pipelines.annotations.file_names import FileContents, name_files
-from gblend.pipelines.annotations.files import list_files, pick_files
+from gblend.pipelines.annotations.files import pick_files
 from gblend.pipelines.annotations.folder import from_folder
-from gblend.pipelines.annotations.source_names import find_copies
 from gblend.pipelines.annotations.table import Annotations, BadRows, draw_validation
 from gblend.pipelines.annotations.text_files import BadRow, open_texts
 from gblend.pipelines.annotations.user_table import from_csv, parse_table
@@ -38,10 +37,8 @@ __all__ = [
     "cut_clips",
     "draw_validation",
     "events_by_video",
-    "find_copies",
     "from_csv",
     "from_folder",
-    "list_files",
     "name_files",
     "open_texts",
     "parse_table",

@@ -32,6 +32,7 @@ from gblend.pipelines.annotations.match_files import (
 )
 from gblend.pipelines.annotations.table import OWN_PREFIX, Annotations
 from gblend.pipelines.annotations.text_files import counted
+from gblend.pipelines.media.names import are_frame_folders
 
 VIDEO_WORD = r"video|mp4|flash|flv|avi"
 MEDIA_FOLDER = rf"((audio|sound|wav|flac|mp3|m4a|{VIDEO_WORD})s?[_ .-]?)+(files?|only|\d+k(hz)?)?"
@@ -57,7 +58,7 @@ def _without_folders(paths: Any, pattern: str = MEDIA_FOLDER) -> Any:
 
 def _without_media_folders(names: Any, files: Any) -> Any:
     """Remove the folders that only name a kind of media. Above a file, ``images`` may be a class."""
-    are_frames = pc.ends_with(files, "/")
+    are_frames = are_frame_folders(files)
     if pc.any(are_frames).as_py():
         shorter = pc.replace_substring_regex(_without_folders(names, FRAME_FOLDER), rf"(?i)(^|/){FRAME_FOLDER}$", "")
         names = pc.if_else(are_frames, shorter, names)
@@ -160,7 +161,7 @@ def clips_and_folders(files: Any) -> tuple[Any, Any]:
     paired, folders = np.flatnonzero(position >= 0), parent_folders(files)
     if not len(paired):
         return files, folders
-    are_frames = pc.ends_with(files.take(paired), "/")
+    are_frames = are_frame_folders(files.take(paired))
     pairs = pa.table({"video": folders.take(paired), "audio": folders.take(position[paired]), "frames": are_frames})
     of_videos, of_audio = set[tuple[int, str]](), set[tuple[int, str]]()  # Level and name of each folder.
     for pair in pairs.group_by(["video", "audio", "frames"]).aggregate([]).to_pylist():

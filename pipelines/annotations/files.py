@@ -1,4 +1,4 @@
-"""List the files below the video root, and tell media files from others by their names.
+"""Tell media files from others by their names.
 
 Images are clips, too, but only where there are no videos: beside videos, images are covers or previews. A folder of
 frames is a video whose path ends with a slash (frame_folders.py).
@@ -9,23 +9,20 @@ of network drives.
 """
 
 import re
-import shlex
-from collections.abc import Callable, Iterable, Iterator, Sequence
+from collections.abc import Iterable, Sequence
 from fnmatch import fnmatchcase
 from typing import Any
 
 import numpy as np
 import pyarrow as pa
 
-from gblend.errors import InputError, shorten
-from gblend.pipelines.annotations.column_names import find_table_columns
+from gblend.errors import InputError
 from gblend.pipelines.annotations.columns import pc, to_mask
-from gblend.pipelines.annotations.local_tree import PassedOver, walk
-from gblend.pipelines.annotations.table_files import MEDIA_INSIDE, open_table, to_text
-from gblend.pipelines.decoding.clip_types import IMAGE_EXTENSIONS
-from gblend.pipelines.decoding.local_media import no_root_text
-from gblend.pipelines.settings import TENSOR_EXTENSIONS, is_table
-from gblend.storage.files import Store, list_directory
+from gblend.pipelines.annotations.table_files import MEDIA_INSIDE
+from gblend.pipelines.media.names import IMAGE_EXTENSIONS
+from gblend.pipelines.media.root import MediaRoot
+from gblend.pipelines.settings import TENSOR_EXTENSIONS
+from gblend.storage.files import list_directory
 
 VIDEO_EXTENSIONS_BY_FORMAT = {
     "mov,mp4": ".mp4 .m4v .mov .qt .3gp .3gpp .3g2 .f4v .mj2 .insv .lrv",
@@ -209,69 +206,6 @@ def _pattern(extensions: Iterable[str]) -> str:
     return rf"(?i)[^/]\.({endings})${folders}"
 
 
-def list_files(
-    videos: str,
-    *,
-    note: Callable[[str], object] = lambda _: None,
-    follow_links: bool = False,
-    passed: PassedOver | None = None,
-    enters: Callable[[str], bool] | None = None,
-    shorten_paths: Callable[[list[str]], list[str]] = lambda paths: paths,
-) -> pa.Array:
-    """List all files below a video root, relative to it and sorted. The "files" of a table of features are its clips.
-
-    Links to directories may lead out of the root, so they need ``follow_links``. Folders that cannot be read are left
-    out, and so are names that are not UTF-8, because Arrow cannot store them. ``note`` gets a line about each kind, and
-    ``passed`` collects their paths. ``enters`` chooses the folders to list, for which a store gets one request each.
-    ``shorten_paths`` maps the paths in whole folders to the paths to list.
-    """
-    if is_table(videos):
-        names = _clip_names(videos)
-        return names.take(pc.sort_indices(names))
-    store, passed = Store(videos), passed or PassedOver()
-    # The first request needs fewer rights, but gcsfs answers it with False after a fault. The second one tells why.
-    if not (store.request("", lambda fs, root: fs.isdir(root)) or store.is_directory()):
-        raise FileNotFoundError(no_root_text(store))
-    if store.is_local:
-        directories = walk(store.root, passed, follow_links=follow_links, enters=enters)
-    else:
-        directories = [store.find_files()] if enters is None or store.is_web else _walk_store(store, "", enters)
-    chunks, not_utf8 = [], list[str]()
-    for paths in map(shorten_paths, directories):
-        not_utf8 += [path for path in paths if not is_utf8(path)]
-        chunks.append(pa.array([path for path in paths if is_utf8(path)], pa.string()))
-    if links := sorted(passed.folder_links):
-        note(f"{len(links)} links to folders are not followed without --follow-links: {shorten(links)}")
-    if links := sorted(filter(is_media, passed.outside_links)):
-        note(f"{len(links)} links lead out of the video root, and need --follow-links: {shorten(links)}")
-    if folders := sorted(folder for folder in passed.unreadable if not re.search(HIDDEN, f"{folder}/")):
-        note(f"{len(folders)} folders are left out, because you may not read them: {shorten(folders)}")
-    if not_utf8:
-        names = [path.encode("utf-8", "surrogateescape").decode("utf-8", "replace") for path in sorted(not_utf8)]
-        note(
-            f"{len(names)} files are left out, because their names are not UTF-8: {shorten(names)}; rename them, such "
-            f"as by convmv -r -f latin1 -t utf8 --notest {shlex.quote(videos)}"
-        )
-    paths = pa.chunked_array(chunks, pa.string()).combine_chunks()
-    return paths.take(pc.sort_indices(paths))
-
-
-def _walk_store(store: Store, folder: str, enters: Callable[[str], bool]) -> Iterator[list[str]]:
-    entries = {f"{folder}/{name}".lstrip("/"): kind for name, kind in store.entries(folder).items()}
-    yield [path for path, kind in entries.items() if kind != "directory"]
-    for path, kind in entries.items():
-        if kind == "directory" and enters(path):
-            yield from _walk_store(store, path, enters)
-
-
-def _clip_names(path: str) -> pa.Array:
-    """Return the names of the clips in a table of features, in the order in which they first appear."""
-    with open_table(path) as table:
-        key = find_table_columns(table.schema, what=path).key
-        names: Any = pa.chunked_array([to_text(batch[key]) for batch in table.read([key])], pa.string())
-    return names.unique().drop_null()
-
-
 def pick_files(given: Sequence[str], names: Sequence[str]) -> list[str]:
     """Return the annotation files with these names, among given files and those in given folders.
 
@@ -285,7 +219,7 @@ def pick_files(given: Sequence[str], names: Sequence[str]) -> list[str]:
     if not all(picked.values()):
         below = []
         for path in (path for path, entries in folders.items() if entries):
-            paths: Any = list_files(path)
+            paths: Any = MediaRoot(url=path).listing().files
             below += [f"{path}/{file}" for file in paths.filter(pa.array(~are_hidden(paths))).to_pylist()]
         picked = {name: of_name or _named(name, below) for name, of_name in picked.items()}
     missing = [name for name, of_name in picked.items() if not of_name]

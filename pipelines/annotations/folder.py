@@ -33,8 +33,7 @@ from gblend.pipelines.annotations.source_names import are_frames, join_groups, s
 from gblend.pipelines.annotations.splits import check_shares, draw_splits, splits_of_folders
 from gblend.pipelines.annotations.table import Annotations, clip_table, draw_validation
 from gblend.pipelines.annotations.text_files import counted
-from gblend.pipelines.decoding.clip_types import IMAGE_EXTENSIONS
-from gblend.pipelines.decoding.frame_names import split_source
+from gblend.pipelines.media.names import IMAGE_EXTENSIONS, split_source
 from gblend.pipelines.settings import TENSOR_EXTENSIONS
 from gblend.schemas.tables import SPLITS
 from gblend.schemas.task import Task

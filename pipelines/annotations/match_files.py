@@ -28,6 +28,7 @@ from gblend.pipelines.annotations.columns import pc, release_memory, to_array, t
 from gblend.pipelines.annotations.files import MEDIA_EXTENSIONS, are_audio, are_media, media_paths, to_paths
 from gblend.pipelines.annotations.splits import SPLIT_ALIASES
 from gblend.pipelines.annotations.table import Annotations
+from gblend.pipelines.media.names import are_frame_folders
 from gblend.schemas.tables import SPLITS
 
 
@@ -76,7 +77,7 @@ def find_paths(names: Any, paths: Any, *, root: str = "") -> np.ndarray:
     missing = np.flatnonzero(position < 0)
     if not len(missing):
         return position
-    existing, has_folders = pc.utf8_normalize(paths, "NFC"), pc.any(pc.ends_with(paths, "/")).as_py()
+    existing, has_folders = pc.utf8_normalize(paths, "NFC"), pc.any(are_frame_folders(paths)).as_py()
     wanted = pc.utf8_normalize(to_plain_paths(names.take(pa.array(missing))), "NFC")
     for spelling in (without_root(wanted, root), wanted):
         index = index_in(spelling, existing)
@@ -199,7 +200,7 @@ def _best_matches(names: Any, splits: Any, candidate_stems: Any, paths: Any, can
     in_replacement = to_mask(pc.match_substring_regex(folders, REPLACEMENT))
     in_split = {split: to_mask(pc.match_substring_regex(folders, _folder_pattern(split))) for split in SPLITS}
     in_any_split = np.logical_or.reduce(list(in_split.values()))
-    kind = np.where(are_audio(paths), 2, to_mask(pc.ends_with(paths, "/")))
+    kind = np.where(are_audio(paths), 2, to_mask(are_frame_folders(paths)))
     position = np.full(len(names), -1, np.int64)
     ambiguous = np.zeros(len(names), bool)
     for split in SPLITS:

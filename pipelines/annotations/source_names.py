@@ -1,4 +1,4 @@
-"""Tell which clips come from the same source video, from the names and the contents of their files.
+"""Tell which clips come from the same source video, from the names of their files.
 
 Such clips look alike, so training on some and testing on others gives scores that are too good. Names reveal a common
 source in three ways:
@@ -8,22 +8,17 @@ source in three ways:
 - They end in numbers that start anew for every name: ``party_001``, ``party_002``, ``beach_001``. Numbers can also just
   count the videos of a class, so this needs at least `MIN_SOURCES` names in every folder.
 
-People also sort copies of a file into two classes or splits. Most files differ in size, so few are read to find them.
-Only local files are compared, because each remote one would have to be downloaded.
+People also sort copies of a file into two classes or splits, which `gblend.pipelines.media.copies` finds.
 """
 
-import os
 import re
 from collections import Counter, defaultdict
-from collections.abc import Callable, Iterable, Mapping, Sequence
-from contextlib import suppress
+from collections.abc import Mapping, Sequence
 from typing import Any
 
 import numpy as np
 
-from gblend.pipelines.decoding.frame_names import is_frame_folder, split_source, without_extension
-from gblend.pipelines.settings import is_table
-from gblend.storage.files import Store, sha256_of
+from gblend.pipelines.media.names import split_source, without_extension
 
 PART = re.compile(
     r"(?P<source>.*[_ .-]g\d+)_c\d+"
@@ -166,38 +161,6 @@ def _in_folder(name: str, folder: str) -> str:
     A name such as ``1`` or ``video`` means another video in every folder.
     """
     return f"{folder.rpartition('/')[2]}/{name}" if UNNAMED.fullmatch(name) else name
-
-
-MAX_FILES = 200_000
-"""Among more files, copies are not looked for: a network drive needs minutes to tell their sizes."""
-
-PROBE_BYTES = 4096
-"""Files of equal size are read whole only if this many bytes in their middle are equal."""
-
-
-def find_copies(videos: str, paths: Sequence[str]) -> dict[str, str]:
-    """Map each file below a video root that is a copy of an earlier file to the first file with these contents."""
-    if is_table(videos) or len(paths) > MAX_FILES or not (root := Store(videos)).is_local:
-        return {}
-    groups = [sorted(path for path in set(paths) if not is_frame_folder(path))]
-    for key in (os.path.getsize, _middle, sha256_of):
-        groups = [same for group in groups for same in _split(group, key, root.root)]
-    return {copy: first for first, *copies in groups for copy in copies}
-
-
-def _split(paths: Iterable[str], key: Callable[[str], Any], root: str) -> list[list[str]]:
-    """Return the groups of several files that have the same key. Empty files have nothing to compare."""
-    groups: dict[Any, list[str]] = defaultdict(list)
-    for path in paths:
-        with suppress(OSError):  # Whoever decodes the file says what is wrong with it.
-            groups[key(os.path.join(root, path))].append(path)
-    return [group for value, group in groups.items() if value and len(group) > 1]
-
-
-def _middle(path: str) -> bytes:
-    with open(path, "rb") as file:
-        file.seek(os.path.getsize(path) // 2)
-        return file.read(PROBE_BYTES)
 
 
 def join_groups(groups: Sequence[str], paths: Sequence[str], copies: Mapping[str, str]) -> list[str]:

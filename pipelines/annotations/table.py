@@ -88,6 +88,13 @@ class Annotations:
     """Rows that the reader has left out because they repeat an earlier row."""
     drawn: tuple[str, ...] = ()
     """The splits that are random."""
+    has_decimal_comma: bool = False
+    """Whether the times of the user's table show that a comma is its decimal sign."""
+
+    def bad_row(self, position: int, reason: str) -> BadRow:
+        """Return a row of `table` as a bad row, with its file and line."""
+        source, line = self.table["source"][position].as_py(), self.table["line"][position].as_py()
+        return BadRow(source="" if source is None else self.sources[source], line=line or 0, reason=reason)
 
 
 def draw_validation(

@@ -15,8 +15,8 @@ from gblend.pipelines.annotations.files import are_hidden
 from gblend.pipelines.annotations.table import OWN_PREFIX, Annotations
 from gblend.pipelines.annotations.text_files import find_encoding
 from gblend.pipelines.decoding.errors import DecodeError, MissingFileError
-from gblend.pipelines.decoding.frame_names import without_extension
-from gblend.pipelines.decoding.local_media import local_media
+from gblend.pipelines.media.names import without_extension
+from gblend.pipelines.media.root import MediaEntry, MediaRoot
 
 ENDINGS = (".txt", ".srt", ".vtt")
 """Extensions of the files, the preferred one first."""
@@ -31,22 +31,20 @@ REQUESTS = 16
 """Texts that are read at the same time, because a remote store takes long to respond."""
 
 
-def read_text_beside(videos: str, uri: str, *, follow_links: bool = False) -> str | None:
+def read_text_beside(entry: MediaEntry) -> str | None:
     """Return the text of a file's sidecar file; None if there is none.
 
     An unreadable text raises `InputError`.
     """
     for ending in ENDINGS:
         try:
-            return _read(videos, f"{without_extension(uri)}{ending}", follow_links=follow_links)
+            return _read(entry.root.entry(without_extension(entry.uri) + ending))
         except MissingFileError:
             continue
     return None
 
 
-def add_texts_beside(
-    annotations: Annotations, *, videos: str, files: pa.Array, follow_links: bool = False
-) -> Annotations:
+def add_texts_beside(annotations: Annotations, media: MediaRoot, *, files: pa.Array) -> Annotations:
     """Add a column with the sidecar texts of the annotated files, if there are any.
 
     ``files`` lists the whole root.
@@ -64,7 +62,7 @@ def add_texts_beside(
 
     def read(name: str) -> str | None:
         try:
-            return _read(videos, there[name], follow_links=follow_links) if name in there else None
+            return _read(media.entry(there[name])) if name in there else None
         except (ValueError, DecodeError) as error:
             bad.append(f"{there[name]} ({error})")
             return None
@@ -81,9 +79,9 @@ def add_texts_beside(
     return replace(annotations, table=table, notes=(*annotations.notes, *notes))
 
 
-def _read(videos: str, uri: str, *, follow_links: bool) -> str | None:
+def _read(entry: MediaEntry) -> str | None:
     """Return a text without the times of subtitles; None if it is blank or holds labels of Audacity."""
-    with local_media(videos, uri, max_bytes=MAX_BYTES, follow_links=follow_links) as path:
+    with entry.on_disk(max_bytes=MAX_BYTES) as path:
         if Path(path).stat().st_size > MAX_BYTES:
             raise InputError(f"it has more than {MAX_BYTES:,} bytes")
         try:
@@ -92,9 +90,9 @@ def _read(videos: str, uri: str, *, follow_links: bool) -> str | None:
             raise InputError(f"it cannot be read: {error.strerror}") from error
     if not data.strip():
         return None
-    text = data.decode(find_encoding(data, what=uri))
+    text = data.decode(find_encoding(data, what=entry.uri))
     if is_audacity(text):  # Such labels are no words, but may name the class.
         return None
     if is_subtitles(text):
-        text = " ".join(event.label for event in read_subtitles(text, video=uri, what=uri).events)
+        text = " ".join(event.label for event in read_subtitles(text, video=entry.uri, what=entry.uri).events)
     return text.strip() or None

@@ -191,10 +191,15 @@ def to_seconds(cell: str, *, unit_s: float = 1.0, decimal_comma: bool = False) -
     return float(number) / round(1 / unit_s) if unit_s < 1 else float(number) * unit_s
 
 
+def has_decimal_comma(columns: Sequence[Any]) -> bool:
+    """Whether a cell in some columns of text is a number whose comma can only be a decimal sign."""
+    with_comma = [text for text in columns if pc.any(pc.match_substring(text, ",")).as_py()]
+    return any(pc.any(pc.match_substring_regex(text, DECIMAL_COMMA)).as_py() for text in with_comma)
+
+
 def seconds_columns(rows: AnnotationRows, units_s: Mapping[str, float]) -> dict[str, Any]:
     """Return columns of times in seconds, given the units of plain numbers, and reject rows with other text."""
-    with_comma = [rows[name] for name in units_s if pc.any(pc.match_substring(rows[name], ",")).as_py()]
-    decimal_comma = any(pc.any(pc.match_substring_regex(text, DECIMAL_COMMA)).as_py() for text in with_comma)
+    decimal_comma = has_decimal_comma([rows[name] for name in units_s])
     return {name: _seconds_column(rows, name, unit_s, decimal_comma) for name, unit_s in units_s.items()}
 
 

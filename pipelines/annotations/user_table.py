@@ -52,9 +52,9 @@ from gblend.pipelines.annotations.text_files import (
     text_lines,
     to_columns,
 )
-from gblend.pipelines.annotations.times import seconds_columns
+from gblend.pipelines.annotations.times import has_decimal_comma, seconds_columns
 from gblend.pipelines.decoding.clip_types import DecodeLimits
-from gblend.pipelines.settings import is_table
+from gblend.pipelines.media.names import is_table
 from gblend.process.durations import duration_text
 
 ABSOLUTE_PATH = r"^[/\\]|^[A-Za-z][A-Za-z0-9+.-]+:[^ ]"
@@ -207,8 +207,9 @@ def _to_annotations(
     table, notes = check_cells(rows, columns, videos=videos)
     notes = [*columns.notes, *notes]
     labels = [read_labels(rows, name, task, notes) for name, task in columns.tasks.items()]
+    decimal_comma = has_decimal_comma([rows[name] for name in columns.units_s])
     annotations = rows.to_annotations(table, labels, matched_by="path", root=videos, notes=notes)
-    return replace(annotations, audio_column=columns.details.get("audio", ""))
+    return replace(annotations, audio_column=columns.details.get("audio", ""), has_decimal_comma=decimal_comma)
 
 
 def check_cells(rows: AnnotationRows, columns: Columns, *, videos: str = "") -> tuple[dict[str, Any], list[str]]:

@@ -11,6 +11,7 @@
 process. The worker that writes shards imports this module, so it loads neither FFmpeg nor PyTorch.
 """
 
+import os
 from collections.abc import Sequence
 from dataclasses import dataclass, field, fields, replace
 from typing import Any, Generic, Literal, TypeVar
@@ -19,6 +20,7 @@ import pyarrow as pa
 
 from gblend.errors import InputError
 from gblend.pipelines.decoding.errors import DecodeError
+from gblend.pipelines.media.root import MediaEntry
 from gblend.schemas.clip_notes import AUDIO_FILE_FAILED, Notes
 from gblend.schemas.features import FeatureSpec, StoredModality
 from gblend.schemas.tables import Stage
@@ -65,12 +67,6 @@ Medium = Literal["video", "audio"]
 
 SILENT_PEAK = 1e-4
 """Audio that never exceeds this value (-80 dB of full scale) counts as silent."""
-
-IMAGE_EXTENSIONS = (
-    *(".jpg", ".jpeg", ".jpe", ".jfif", ".png", ".apng", ".webp", ".bmp", ".tif", ".tiff"),
-    *(".avif", ".heic", ".heif", ".hif", ".jp2", ".ppm", ".pgm"),
-)
-"""Extensions of images, in lower case. An image is a video with one frame."""
 
 
 @dataclass(frozen=True, kw_only=True, slots=True)
@@ -127,15 +123,23 @@ class AudioFile:
     replaces_track: bool = False
     """Whether the file is used even where the video has audio that is not silent."""
     root: str = ""
-    """Default: the video root."""
+    """Default: the root of the video."""
+
+    def entry_beside(self, video: MediaEntry) -> MediaEntry:
+        """Return the entry of this file, given that of its video."""
+        return video.root.at(self.root or video.root.url).entry(self.uri)
+
+    def copied_to(self, path: str) -> "AudioFile":
+        """Return this file at a local path."""
+        folder, name = os.path.split(path)
+        return replace(self, root=folder, uri=name)
 
 
 @dataclass(frozen=True, kw_only=True, slots=True)
 class SourceRequest:
     """The clips wanted from one media file."""
 
-    uri: str
-    """Path below the video root."""
+    entry: MediaEntry
     clips: tuple[ClipRequest, ...]
     """Either all new or all stored already."""
     modalities: tuple[StoredModality, ...]
@@ -143,8 +147,6 @@ class SourceRequest:
     """Threads that decode images. With several, a clip is encoded while the next one is decoded. They help if the
     other cores have no clips of their own to decode."""
     audio: AudioFile | None = None
-    frame_rate_hz: float | None = None
-    """Frames per second, if ``uri`` is a folder of frames."""
 
     @property
     def media(self) -> tuple[Medium, ...]:
@@ -160,12 +162,8 @@ class SourceRequest:
 class DecodeJob:
     """Settings that all requests of a dataset share."""
 
-    videos: str
-    """Root of the media files: path or fsspec URL."""
     features: FeatureSpec
     limits: DecodeLimits = field(default_factory=DecodeLimits)
-    follow_links: bool = False
-    """Whether links may lead out of the root."""
     window_s: float | None = None
     """Length of the windows that clips will be cut into. `FlowSpec.pairs` then limits the pairs of each window."""
 

@@ -66,7 +66,7 @@ def decode_clips(
 ) -> Iterator[ClipResult[DecodedClip]]:
     """Decode clips of one file, in any order, and yield each as soon as it is complete.
 
-    The path has been checked by `gblend.pipelines.decoding.local_media.resolve`. With ``waveform_rate_hz`` the audio is
+    The path has been checked by `gblend.pipelines.media.local_files.resolve`. With ``waveform_rate_hz`` the audio is
     returned at that rate too. Beyond ``max_audio_s`` and ``max_waveform_s``, these two consist of excerpts. A
     `DecodeError` concerns all clips that have not been yielded yet.
     """

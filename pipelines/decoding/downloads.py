@@ -12,18 +12,18 @@ from contextlib import ExitStack, contextmanager
 
 from gblend.errors import StoreError
 from gblend.pipelines.decoding.clip_types import DecodeLimits
-from gblend.pipelines.decoding.local_media import local_media
+from gblend.pipelines.media.root import MediaEntry
 from gblend.storage.urls import whole_link
 
 
 class Download:
     """A source video that is fetched when it is first needed."""
 
-    def __init__(self, videos: str, uri: str) -> None:
+    def __init__(self, entry: MediaEntry) -> None:
         self.holders = 0
         self.readers = 0
         """The holders that need the file now."""
-        self._videos, self._uri = videos, uri
+        self._entry = entry
         self._paths: dict[str, str] = {}
         self._files, self._fetching = ExitStack(), threading.Lock()
         self._fault: StoreError | None = None
@@ -38,16 +38,15 @@ class Download:
             on_chunk()
             _delete_unread()
 
-        uri = audio_uri or self._uri
+        uri = audio_uri or self._entry.uri
         with self._fetching:
             if self._fault is not None:
                 raise self._fault
             if uri not in self._paths:
                 # An audio file must not wait, because its video holds room that others may wait for.
                 waiting = None if audio_uri else on_wait
-                media = local_media(
-                    self._videos, uri, max_bytes=limits.max_file_bytes, on_chunk=on_chunk, on_wait=waiting
-                )
+                entry = self._entry.root.entry(uri)
+                media = entry.on_disk(max_bytes=limits.max_file_bytes, on_chunk=on_chunk, on_wait=waiting)
                 try:
                     self._paths[uri] = self._files.enter_context(media)
                 except StoreError as error:
@@ -66,10 +65,11 @@ _held_lock = threading.Lock()
 
 
 @contextmanager
-def keep_download(videos: str, uri: str) -> Iterator[Download]:
+def keep_download(entry: MediaEntry) -> Iterator[Download]:
     """Keep the download of a file for later during a ``with`` block, unless the disk is needed. It fetches nothing."""
+    key = whole_link(entry.root.url), entry.uri
     with _held_lock:
-        download = _held.setdefault((whole_link(videos), uri), Download(videos, uri))
+        download = _held.setdefault(key, Download(entry))
         download.holders += 1
     try:
         yield download
@@ -77,13 +77,13 @@ def keep_download(videos: str, uri: str) -> Iterator[Download]:
         with _held_lock:
             download.holders -= 1
             if not download.holders:
-                _held.pop((whole_link(videos), uri)).delete()
+                _held.pop(key).delete()
 
 
 @contextmanager
-def hold_download(videos: str, uri: str) -> Iterator[Download]:
+def hold_download(entry: MediaEntry) -> Iterator[Download]:
     """Hold the download of a file during a ``with`` block, in which this thread may fetch and read it."""
-    with keep_download(videos, uri) as download:
+    with keep_download(entry) as download:
         with _held_lock:
             download.readers += 1
         try:

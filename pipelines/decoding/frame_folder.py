@@ -21,10 +21,10 @@ from gblend.pipelines.decoding.clip_builder import ClipBuilder, DecodedClip
 from gblend.pipelines.decoding.clip_types import ClipFailure, ClipRequest, ClipResult, DecodeLimits, VideoLength
 from gblend.pipelines.decoding.errors import DecodeError, NotAFileError, TooSlowError, UnavailableError, UnreadableError
 from gblend.pipelines.decoding.image_file import measure_image, read_frame
-from gblend.pipelines.decoding.local_media import local_frames
 from gblend.pipelines.decoding.pair_sampler import PairRequest
 from gblend.pipelines.decoding.scaler import PixelShape, Scaler
 from gblend.pipelines.decoding.timestamps import OnScreen
+from gblend.pipelines.media.local_files import local_frames
 from gblend.schemas.clip_notes import ClipNote, Notes
 from gblend.schemas.features import FORMAT_VERSION, RgbSpec
 from gblend.schemas.upgrades import format_rules
@@ -49,7 +49,7 @@ class FrameFolder:
     def __init__(
         self, path: str, *, rate_hz: float | None, has_video: bool = True, format_version: int = FORMAT_VERSION
     ) -> None:
-        """List a folder that `gblend.pipelines.decoding.local_media.resolve` has checked, or raise a `DecodeError`."""
+        """List a folder that `gblend.pipelines.media.local_files.resolve` has checked, or raise a `DecodeError`."""
         if rate_hz is None:
             raise NotAFileError("this is a folder of frames without a frame rate; list it with --frame-rate")
         numbers, names = zip(*local_frames(path), strict=True)

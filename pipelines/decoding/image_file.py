@@ -21,20 +21,14 @@ from pillow_heif import register_heif_opener
 
 from gblend.errors import InputError
 from gblend.pipelines.decoding.clip_builder import DecodedClip
-from gblend.pipelines.decoding.clip_types import (
-    IMAGE_EXTENSIONS,
-    ClipFailure,
-    ClipRequest,
-    ClipResult,
-    DecodeLimits,
-    VideoLength,
-)
+from gblend.pipelines.decoding.clip_types import ClipFailure, ClipRequest, ClipResult, DecodeLimits, VideoLength
 from gblend.pipelines.decoding.errors import BadSpanError, TooLargeError, UnreadableError
 from gblend.pipelines.decoding.file_contents import A_DAMAGED_VIDEO, AN_IMAGE, describe_file
 from gblend.pipelines.decoding.frame_sampler import DecodedVideo, check_size, check_stored_size
 from gblend.pipelines.decoding.hdr import HDR_TRANSFERS, NOT_CONVERTED
 from gblend.pipelines.decoding.scaler import Scaler
 from gblend.pipelines.decoding.stored_shape import scaled_size
+from gblend.pipelines.media.names import kind_of
 from gblend.schemas.clip_notes import ClipNote
 from gblend.schemas.features import FORMAT_VERSION, RgbSpec
 from gblend.schemas.upgrades import format_rules
@@ -119,7 +113,7 @@ def is_image(path: str, uri: str, *, format_version: int = FORMAT_VERSION) -> bo
             return not getattr(image, "is_animated", False)
     if "." not in uri.rpartition("/")[2]:  # A link that the user named may lead to such a file.
         return describe_file(path) == AN_IMAGE
-    return uri.lower().endswith(IMAGE_EXTENSIONS)
+    return kind_of(uri) == "image"
 
 
 def measure_image(path: str) -> VideoLength:

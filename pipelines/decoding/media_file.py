@@ -85,7 +85,7 @@ class MediaFile:
         max_pixels: int = DecodeLimits().max_pixels,
         threads: int = 1,
     ) -> None:
-        """Open a file whose path `gblend.pipelines.decoding.local_media.resolve` has checked, or raise a `DecodeError`.
+        """Open a file whose path `gblend.pipelines.media.local_files.resolve` has checked, or raise a `DecodeError`.
 
         Streams with frames above ``max_pixels`` are not decoded to learn about the file. ``threads`` decode frames.
         """

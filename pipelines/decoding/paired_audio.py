@@ -22,9 +22,8 @@ from gblend.pipelines.decoding.clip_types import (
 from gblend.pipelines.decoding.decode_frames import decode_clips
 from gblend.pipelines.decoding.errors import DecodeError
 from gblend.pipelines.decoding.frame_folder import measure_frames
-from gblend.pipelines.decoding.frame_names import is_frame_folder
-from gblend.pipelines.decoding.local_media import local_media
 from gblend.pipelines.decoding.media_file import MediaFile
+from gblend.pipelines.media.root import MediaEntry
 from gblend.schemas.clip_notes import ClipNote, Notes
 from gblend.schemas.features import FeatureSpec
 
@@ -64,9 +63,8 @@ def with_paired_audio(
                 continue
             try:
                 if not path:
-                    opened = local_media(audio.root or job.videos, audio.uri, follow_links=job.follow_links)
-                    path = files.enter_context(opened)
-                    notes = _length_notes(video_path, path, request.frame_rate_hz)
+                    path = files.enter_context(audio.entry_beside(request.entry).on_disk())
+                    notes = _length_notes(request.entry, video_path, path)
                 outcome = _add_audio(clip, request.clips[result.index], path, request, job)
             except DecodeError as error:
                 outcome = ClipFailure.from_error(error)
@@ -104,9 +102,9 @@ def _add_audio(
     )
 
 
-def _length_notes(video_path: str, audio_path: str, frame_rate_hz: float | None) -> Notes:
-    if is_frame_folder(video_path):
-        video_s = measure_frames(video_path, frame_rate_hz).length_s
+def _length_notes(entry: MediaEntry, video_path: str, audio_path: str) -> Notes:
+    if entry.kind == "frames":
+        video_s = measure_frames(video_path, entry.frame_rate_hz).length_s
     else:
         with MediaFile(video_path, media=("video",)) as video:
             video_s = video.length.length_s

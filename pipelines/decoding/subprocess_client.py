@@ -9,7 +9,6 @@ or hangs, every clip without a result is requested alone, so that only the clip 
 """
 
 import atexit
-import os
 import threading
 from collections import Counter
 from collections.abc import Iterator
@@ -25,18 +24,18 @@ from gblend.pipelines.decoding.clip_types import (
     ClipFailure,
     ClipResult,
     DecodeJob,
+    DecodeLimits,
     EncodedClip,
     SourceRequest,
     VideoLength,
 )
 from gblend.pipelines.decoding.downloads import hold_download
 from gblend.pipelines.decoding.errors import DecodeError, DecoderCrashError, OutOfMemoryError, TooSlowError
-from gblend.pipelines.decoding.frame_names import split_source
 from gblend.pipelines.decoding.subprocess_pipe import GRACE_S, ChildDiedError, ChildHungError, ChildProcess, pack_json
+from gblend.pipelines.media.root import MediaEntry
 from gblend.schemas.clip_notes import ClipNote
 from gblend.schemas.features import StoredModality
 from gblend.schemas.tables import feature_schema
-from gblend.storage.files import is_local
 
 ATTEMPTS_AT_ONE_CLIP = 2
 """How often clips are requested together if every attempt fails at the same clip."""
@@ -57,24 +56,23 @@ class DecoderClient(ChildProcess):
 
         If the child process cannot be started, no media file can be the cause, and `DecoderStartError` is raised.
         """
-        if is_local(job.videos):
+        if request.entry.root.is_local:
             yield from self._local_clips(request, job)
             return
-        with hold_download(job.videos, request.uri) as download:
+        with hold_download(request.entry) as download:
             audio, has_video = request.audio if "audio" in request.media else None, False
             fetch = partial(download.fetch, job.limits, on_chunk=self._require_not_stopped)
             try:
-                folder, name = split_source(fetch())
+                entry = request.entry.copied_to(fetch())
                 has_video = True
                 if audio is not None:
-                    audio_folder, audio_name = os.path.split(fetch(audio_uri=audio.uri))
-                    audio = replace(audio, root=audio_folder, uri=audio_name)
+                    audio = audio.copied_to(fetch(audio_uri=audio.uri))
             except DecodeError as error:
                 failure = ClipFailure.from_error(error)
                 outcome = failure.of_audio_file() if has_video else failure
                 yield from (ClipResult(index=index, outcome=outcome) for index in range(len(request.clips)))
             else:
-                yield from self._local_clips(replace(request, uri=name, audio=audio), replace(job, videos=folder))
+                yield from self._local_clips(replace(request, entry=entry, audio=audio), job)
 
     def _local_clips(self, request: SourceRequest, job: DecodeJob) -> Iterator[ClipResult[EncodedClip]]:
         waiting = list(range(len(request.clips)))
@@ -91,33 +89,29 @@ class DecoderClient(ChildProcess):
             hangs += isinstance(result.outcome, ClipFailure) and result.outcome.reason == TooSlowError.reason
 
     @contextmanager
-    def measured(
-        self, uri: str, job: DecodeJob, *, frame_rate_hz: float | None = None
-    ) -> Iterator[VideoLength | ClipFailure]:
+    def measured(self, entry: MediaEntry, limits: DecodeLimits) -> Iterator[VideoLength | ClipFailure]:
         """Yield a file's stated length, or the failure to fetch the file.
 
         Requests within the block share its download.
         """
-        if is_local(job.videos):
-            yield self.measure(uri, job.videos, follow_links=job.follow_links, frame_rate_hz=frame_rate_hz)
+        if entry.root.is_local:
+            yield self.measure(entry)
             return
-        with hold_download(job.videos, uri) as download:
+        with hold_download(entry) as download:
             try:
-                folder, name = split_source(download.fetch(job.limits, on_chunk=self._require_not_stopped))
+                path = download.fetch(limits, on_chunk=self._require_not_stopped)
             except DecodeError as error:
                 yield ClipFailure.from_error(error)
             else:
-                yield self.measure(name, folder, frame_rate_hz=frame_rate_hz)
+                yield self.measure(entry.copied_to(path))
 
-    def measure(
-        self, uri: str, videos: str, *, follow_links: bool = False, frame_rate_hz: float | None = None
-    ) -> VideoLength:
+    def measure(self, entry: MediaEntry) -> VideoLength:
         """Return the length that a local file's header states.
 
         The file may be damaged, so the child process reads it.
         """
         self.start()
-        message = {"measure": uri, "videos": videos, "follow_links": follow_links, "frame_rate_hz": frame_rate_hz}
+        message = {"measure": asdict(entry.absolute())}
         try:
             self.write(pack_json(message), GRACE_S)
             return VideoLength(**self.read_json(GRACE_S))
@@ -163,11 +157,10 @@ class DecoderClient(ChildProcess):
     def _request(self, request: SourceRequest, job: DecodeJob) -> Iterator[ClipResult[EncodedClip]]:
         self.start()
         message = {
-            "request": asdict(request),
-            "videos": job.videos,
+            # The child process outlives a job, and stays in the directory in which it was started.
+            "request": asdict(replace(request, entry=request.entry.absolute())),
             "features": job.features.to_json(),
             "limits": asdict(job.limits),
-            "follow_links": job.follow_links,
             "window_s": job.window_s,
         }
         timeout_s = job.limits.max_decode_s + GRACE_S

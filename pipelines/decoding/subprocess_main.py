@@ -23,13 +23,12 @@ from av.error import FFmpegError
 from gblend.pipelines.decoding.clip_types import ClipFailure, ClipResult, DecodeJob, DecodeLimits, EncodedClip
 from gblend.pipelines.decoding.errors import DecodeError
 from gblend.pipelines.decoding.frame_folder import measure_frames
-from gblend.pipelines.decoding.frame_names import is_frame_folder
 from gblend.pipelines.decoding.image_file import is_image, measure_image
-from gblend.pipelines.decoding.local_media import local_media
 from gblend.pipelines.decoding.media_file import MediaFile
-from gblend.pipelines.decoding.subprocess_pipe import GRACE_S, LENGTH, pack_json, request_from_json
+from gblend.pipelines.decoding.subprocess_pipe import GRACE_S, LENGTH, entry_from_json, pack_json, request_from_json
 from gblend.pipelines.features.flow import warm_up
 from gblend.pipelines.features.make_clips import make_clips
+from gblend.pipelines.media.root import MediaEntry
 from gblend.process.system import allocated_bytes, limit_allocations
 from gblend.schemas.features import FeatureSpec
 
@@ -49,15 +48,12 @@ def main() -> None:
 def response(message: dict[str, Any], results: BinaryIO) -> None:
     """Write the results of one request."""
     if "measure" in message:
-        options = {name: message[name] for name in ("follow_links", "frame_rate_hz")}
-        results.write(pack_json(_measure(message["videos"], message["measure"], **options)))
+        results.write(pack_json(_measure(entry_from_json(message["measure"]))))
         results.flush()
         return
     job = DecodeJob(
-        videos=message["videos"],
         features=FeatureSpec.from_json(message["features"]),
         limits=DecodeLimits(**message["limits"]),
-        follow_links=message["follow_links"],
         window_s=message["window_s"],
     )
     request = request_from_json(message["request"])
@@ -77,14 +73,14 @@ def response(message: dict[str, Any], results: BinaryIO) -> None:
     results.flush()
 
 
-def _measure(videos: str, uri: str, *, follow_links: bool, frame_rate_hz: float | None) -> dict[str, Any]:
+def _measure(entry: MediaEntry) -> dict[str, Any]:
     """Return the length of a local file; an empty dictionary if the file cannot be opened."""
     signal.alarm(math.ceil(2 * GRACE_S))
     try:
-        with local_media(videos, uri, follow_links=follow_links) as path:
-            if is_frame_folder(path):
-                return asdict(measure_frames(path, frame_rate_hz))
-            if is_image(path, uri):
+        with entry.on_disk() as path:
+            if entry.kind == "frames":
+                return asdict(measure_frames(path, entry.frame_rate_hz))
+            if is_image(path, entry.uri):
                 return asdict(measure_image(path))
             with MediaFile(path, media=("video", "audio")) as file:
                 return asdict(file.length)

@@ -1,12 +1,12 @@
 """Start the child process that decodes clips, and exchange messages with it.
 
     child, at its start    {ready: true, versions}
-    worker, request        {request, videos, features, limits}
+    worker, request        {request, features, limits, window_s}
     child, clip            {index, presence, notes, batches: [[modality, bytes], ...]}, then the bytes of the batches
     child, failed clip     {index, failure}
     child, end of request  {end: true}
 
-    worker, length         {measure, videos, follow_links}
+    worker, length         {measure: entry}
     child, length          {length_s, frames_per_s, ...}; {} if the file cannot be opened
 
 Every message is JSON text behind its length in 4 bytes; the batches are Arrow record batches. Neither side unpickles
@@ -28,6 +28,7 @@ from typing import Any
 
 from gblend.pipelines.decoding.clip_types import AudioFile, ClipRequest, SourceRequest
 from gblend.pipelines.decoding.errors import DecoderStartError
+from gblend.pipelines.media.root import MediaEntry, MediaRoot
 from gblend.process.fork_server import current_environment
 from gblend.process.import_path import import_path
 from gblend.process.system import grow_pipe, require_unix
@@ -52,13 +53,20 @@ def request_from_json(values: dict[str, Any]) -> SourceRequest:
     """Read a request that was written with ``dataclasses.asdict``.
 
     >>> from dataclasses import asdict
-    >>> request = SourceRequest(uri="a.mp4", clips=(ClipRequest(clip_id="a", start_s=None, end_s=2.0),), modalities=())
+    >>> entry, clip = MediaRoot(url="videos").entry("a.mp4"), ClipRequest(clip_id="a", start_s=None, end_s=2.0)
+    >>> request = SourceRequest(entry=entry, clips=(clip,), modalities=())
     >>> request_from_json(json.loads(json.dumps(asdict(request)))) == request
     True
     """
     clips = tuple(ClipRequest(**clip) for clip in values["clips"])
     audio = values["audio"] and AudioFile(**values["audio"])
-    return SourceRequest(**{**values, "clips": clips, "audio": audio, "modalities": tuple(values["modalities"])})
+    entry, modalities = entry_from_json(values["entry"]), tuple(values["modalities"])
+    return SourceRequest(**{**values, "entry": entry, "clips": clips, "audio": audio, "modalities": modalities})
+
+
+def entry_from_json(values: dict[str, Any]) -> MediaEntry:
+    """Read an entry that was written with ``dataclasses.asdict``."""
+    return MediaEntry(**{**values, "root": MediaRoot(**values["root"])})
 
 
 START_S = 120.0

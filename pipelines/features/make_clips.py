@@ -27,10 +27,8 @@ from gblend.pipelines.decoding.clip_types import (
 from gblend.pipelines.decoding.decode_frames import decode_clips
 from gblend.pipelines.decoding.errors import DecodeError, OutOfMemoryError, at_stage
 from gblend.pipelines.decoding.frame_folder import FrameFolder, decode_folder
-from gblend.pipelines.decoding.frame_names import is_frame_folder
 from gblend.pipelines.decoding.frame_sampler import DecodedVideo
 from gblend.pipelines.decoding.image_file import decode_image, is_image
-from gblend.pipelines.decoding.local_media import local_media
 from gblend.pipelines.decoding.mono_audio import DecodedAudio
 from gblend.pipelines.decoding.pair_sampler import PairRequest
 from gblend.pipelines.decoding.paired_audio import audio_arguments, is_silent, with_paired_audio
@@ -48,7 +46,7 @@ from gblend.storage.h264 import encode_h264
 
 def make_clips(request: SourceRequest, job: DecodeJob) -> Iterator[ClipResult[EncodedClip]]:
     """Decode and encode the clips of one file, and yield each as soon as it is complete."""
-    features, limits = job.features, job.limits
+    entry, features, limits = request.entry, job.features, job.limits
     waiting = set(range(len(request.clips)))
     audio = request.audio if "audio" in request.media else None
     media = set(request.media)
@@ -57,14 +55,13 @@ def make_clips(request: SourceRequest, job: DecodeJob) -> Iterator[ClipResult[En
     has_pairs = "flow" in request.modalities and features.flow.pairs is not None
     pairs = PairRequest(flow=features.flow, window_s=job.window_s) if has_pairs else None
     try:
-        file = local_media(job.videos, request.uri, max_bytes=limits.max_file_bytes, follow_links=job.follow_links)
-        with file as path, at_stage("video"):
-            is_folder = is_frame_folder(path)
-            is_still = not is_folder and is_image(path, request.uri, format_version=features.format_version)
+        with entry.on_disk(max_bytes=limits.max_file_bytes) as path, at_stage("video"):
+            is_folder = entry.kind == "frames"
+            is_still = not is_folder and is_image(path, entry.uri, format_version=features.format_version)
             if is_folder:
                 folder = FrameFolder(
                     path,
-                    rate_hz=request.frame_rate_hz,
+                    rate_hz=entry.frame_rate_hz,
                     has_video="video" in media,
                     format_version=features.format_version,
                 )

@@ -22,6 +22,7 @@ from jaxtyping import Bool, Int
 
 from gblend.errors import InputError
 from gblend.pipelines.manifest import CheckedManifest
+from gblend.pipelines.media.digests import Digest
 from gblend.pipelines.settings import PreprocessConfig
 from gblend.pipelines.shards.cold_storage import require_restored
 from gblend.pipelines.shards.color_repair import is_being_repaired
@@ -39,7 +40,7 @@ from gblend.pipelines.shards.finished_shards import (
     read_ledgers,
     stored_modalities,
 )
-from gblend.pipelines.shards.media_digests import digest_media, is_replaced, list_remote_media, read_digests
+from gblend.pipelines.shards.media_digests import read_digests
 from gblend.pipelines.shards.plan import ShardPlan, is_shard_name, plan_shards, shard_index
 from gblend.pipelines.shards.tensors import find_changed_features
 from gblend.schemas.features import FeatureSpec
@@ -85,7 +86,7 @@ class DatasetPlan:
     """Every shard of the dataset after the job, in order."""
     unused: list[str]
     """Shards that the dataset will not need. They are removed after the job."""
-    digests: Mapping[str, str] = field(default_factory=dict)
+    digests: Mapping[str, Digest] = field(default_factory=dict)
     """Digests of the media files, by path (`gblend.pipelines.shards.media_digests`)."""
     newer_media: tuple[str, ...] = ()
     """Media files that have changed since their clips were made. The job makes these clips again if
@@ -175,7 +176,7 @@ def plan_dataset(manifest: CheckedManifest, config: PreprocessConfig) -> Dataset
             if p.work not in ("keep", "repair")
         )
         uris, allowed = [uri for each in todo for uri in each.to_pylist()], config.max_error_rate * len(manifest.table)
-        require_restored(config.videos, uris, cold=media.cold, allowed=allowed)
+        require_restored(config.media, uris, cold=media.cold, allowed=allowed)
     planned = {plan.name for plan in shards}
     return DatasetPlan(
         config=config,
@@ -194,7 +195,7 @@ def plan_dataset(manifest: CheckedManifest, config: PreprocessConfig) -> Dataset
 class _Media:
     """The media files of a manifest, as they are now."""
 
-    digests: dict[str, str] = field(default_factory=dict)
+    digests: dict[str, Digest] = field(default_factory=dict)
     newer: dict[str, list[str]] = field(default_factory=dict)
     """By shard, the files that have changed or may have."""
     replaced: set[str] = field(default_factory=set)
@@ -208,17 +209,17 @@ def _changed_media(
     """Compare the media files with the files that the finished shards were made from."""
     columns = [name for name in ("uri", AUDIO_URI) if name in manifest.table.column_names]
     uris = [uri for name in columns for uri in pc.unique(manifest.table[name].drop_null()).to_pylist()]
-    listed, stored = list_remote_media(config.videos, uris), read_digests(store)
-    digests = digest_media(config.videos, uris, follow_links=config.follow_links)
-    digests |= {uri: file.digest for uri, file in listed.items()}
-    differs = {uri: is_replaced(stored[uri], now) for uri, now in digests.items() if stored.get(uri, now) != now}
+    media, stored = config.media, read_digests(store)
+    listed = media.listed_files(uris)  # A store is listed once, for digests and storage classes.
+    digests = media.digests(uris) if media.is_local else {uri: file.digest for uri, file in listed.items()}
+    differs = {uri: now.differs_from(stored[uri]) for uri, now in digests.items() if uri in stored}
     replaced = {uri for uri, is_other in differs.items() if is_other}
     if finished and (moved := sum(is_other is None for is_other in differs.values())):
         logger.warning(
             f"note: {moved} files were in another kind of store when {config.out} was made, so their contents are not "
             "compared; if they are other files, write to another directory"
         )
-    newer = find_newer_media(store, finished, config.videos, with_audio_files=len(columns) > 1, replaced=replaced)
+    newer = find_newer_media(store, finished, media, with_audio_files=len(columns) > 1, replaced=replaced)
     stale = replaced & {file for files in newer.values() for file in files}
     for ledger in (finished[name].ledger for name in finished if stale):
         # A file with failed clips has probably been completed, which `clips_to_retry` follows.

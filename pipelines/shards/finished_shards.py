@@ -19,10 +19,9 @@ from jaxtyping import Bool, Int
 from gblend.config.settings import setting_differences
 from gblend.pipelines.decoding.clip_types import AudioFile
 from gblend.pipelines.decoding.errors import OutsideRootError
-from gblend.pipelines.decoding.frame_names import is_frame_folder
 from gblend.pipelines.manifest import CheckedManifest
-from gblend.pipelines.settings import PreprocessConfig, is_table
-from gblend.pipelines.shards.media_digests import local_files
+from gblend.pipelines.media.root import MediaRoot
+from gblend.pipelines.settings import PreprocessConfig
 from gblend.schemas.clip_notes import ClipNoteKind
 from gblend.schemas.features import (
     READABLE_FORMATS,
@@ -226,29 +225,28 @@ def clips_to_retry(
     A clip that took too long is tried again only with other limits or another file. Otherwise every run would spend the
     whole time limit on it again.
     """
-    ledger, media = shard.ledger, Store(config.videos)
+    ledger, media = shard.ledger, config.media
     retry, has_other_limits = np.zeros(ledger.num_rows, dtype=bool), shard.done.limits != asdict(config.limits)
     failed, in_audio_file = np.flatnonzero(~is_whole(ledger)), _has_note(ledger, "audio-file")
     rows = ledger.take(failed).select(["uri", "reason"]).to_pylist()
     uris = [row["uri"] for row in rows]
-    changed = changed_files(store, shard.name, config.videos, uris)
+    changed = changed_files(store, shard.name, media, uris)
     if config.on_change == "refuse" and not shard.done.present.keys() <= {*STORED_MODALITIES}:
         is_failed = np.array([row["reason"] is not None for row in rows], dtype=bool)
-        changed &= is_failed | changed_files(store, shard.name, config.videos, uris, contents=True)
+        changed &= is_failed | changed_files(store, shard.name, media, uris, contents=True)
     for index, row, has_changed in zip(failed, rows, changed, strict=True):
         tried_again = "" if row["reason"] is None else REASONS[row["reason"]].tried_again
         if (
             tried_again == "always"
             or (tried_again == "with other limits" and has_other_limits)
-            or (row["reason"] == OutsideRootError.reason and config.follow_links)
+            or (row["reason"] == OutsideRootError.reason and media.follow_links)
         ):
             retry[index] = True
         elif in_audio_file[index]:
             retry[index] = tried_again != "with other limits"  # The ledger does not tell whether that file has changed.
-        elif row["reason"] == "missing-file" and not is_table(config.videos):
+        elif row["reason"] == "missing-file" and not media.is_table:
             with suppress(OSError if media.is_local else ObjectError):  # An outage must not leave it missing.
-                uri = row["uri"]
-                retry[index] = bool(media.entries(uri[:-1])) if is_frame_folder(uri) else media.size(uri) is not None
+                retry[index] = media.entry(row["uri"]).exists()
         else:
             retry[index] = has_changed or row["uri"] in replaced
     return retry | _lacks_modality(store, shard)
@@ -257,7 +255,7 @@ def clips_to_retry(
 def find_newer_media(
     store: Store,
     finished: dict[str, FinishedShard],
-    videos: str,
+    media: MediaRoot,
     *,
     with_audio_files: bool = False,
     replaced: Collection[str] = (),
@@ -267,37 +265,38 @@ def find_newer_media(
     Changed files are newer than the shard, or ``replaced`` (`gblend.pipelines.shards.media_digests`). A shard stays if
     one of its videos is gone, whose clips could not be made again, unless another video was replaced.
     """
-    media = Store(videos)
+    root = Store(media.url)
 
     def newer(shard: FinishedShard) -> list[str]:
         files = pc.unique(shard.ledger["uri"].filter(pa.array(is_whole(shard.ledger)))).to_pylist()
         if with_audio_files and AUDIO_URI in (clips := read_shard_table(store, shard.name, CLIPS_FILE)).column_names:
             files += pc.unique(clips[AUDIO_URI].drop_null()).to_pylist()
-        is_newer = changed_files(store, shard.name, videos, files, contents=True)
+        is_newer = changed_files(store, shard.name, media, files, contents=True)
         found = [file for file, newer in zip(files, is_newer, strict=True) if newer or file in replaced]
         is_certain = any(file in replaced for file in found)
-        return found if is_certain or (found and all(os.path.exists(media.path(file)) for file in files)) else []
+        return found if is_certain or (found and all(os.path.exists(root.path(file)) for file in files)) else []
 
     with ThreadPoolExecutor(THREADS) as pool:
         return {name: files for name, files in zip(finished, pool.map(newer, finished.values()), strict=True) if files}
 
 
 def changed_files(
-    store: Store, shard: str, videos: str, uris: Sequence[str], *, contents: bool = False
+    store: Store, shard: str, media: MediaRoot, uris: Sequence[str], *, contents: bool = False
 ) -> Bool[np.ndarray, " files"]:
     """Return the mask of the files that changed since a shard was made.
 
     Missing and remote files count as unchanged. With ``contents``, only the mtime counts: a copy with an old mtime is
-    taken for the same file. If ``videos`` is a table of features, that table is the file of all clips.
+    taken for the same file. If ``media`` is a table of features, that table is the file of all clips.
     """
-    media = Store(videos)
-    if not (uris and media.is_local and (store.is_local or is_object_store(store.fs))):
+    root = Store(media.url)
+    if not (uris and root.is_local and (store.is_local or is_object_store(store.fs))):
         return np.zeros(len(uris), dtype=bool)
     made_s = _made_s(store, shard)
-    if is_table(videos):
-        return np.full(len(uris), _changed_s(media.path(""), contents) > made_s)
+    if media.is_table:
+        return np.full(len(uris), _changed_s(root.path(""), contents) > made_s)
     changed = {
-        uri: any(_changed_s(path, contents) > made_s for path in local_files(media, uri)) for uri in dict.fromkeys(uris)
+        uri: any(_changed_s(root.path(file), contents) > made_s for file in media.entry(uri).files())
+        for uri in dict.fromkeys(uris)
     }
     return np.array([changed[uri] for uri in uris], dtype=bool)
 

@@ -9,6 +9,7 @@ import pyarrow as pa
 
 from gblend.errors import JobError, StoreError
 from gblend.pipelines.decoding.downloads import keep_download
+from gblend.pipelines.media.digests import Digest
 from gblend.pipelines.settings import PreprocessConfig
 from gblend.pipelines.shards.color_repair import repair_colors
 from gblend.pipelines.shards.finished_shards import FinishedShard
@@ -37,8 +38,8 @@ class ShardTask:
     """Rows of the finished shard whose colors are repaired first."""
     shared_source: str = ""
     """A remote video that neighbouring tasks read too, so that one download serves all. Empty if there is none."""
-    digests: Mapping[str, str] = field(default_factory=dict)
-    """What the driver has found of the media files of the job (`gblend.pipelines.shards.media_digests`)."""
+    digests: Mapping[str, Digest] = field(default_factory=dict)
+    """What the driver has found of the media files of the job."""
 
 
 def group_tasks(tasks: Iterable[ShardTask]) -> Iterator[tuple[str, Iterator[ShardTask]]]:
@@ -51,7 +52,7 @@ def group_tasks(tasks: Iterable[ShardTask]) -> Iterator[tuple[str, Iterator[Shar
 
 def hold_source(source: str, config: PreprocessConfig) -> AbstractContextManager[object]:
     """Keep the download of a shared source during a ``with`` block."""
-    return keep_download(config.videos, source) if source else nullcontext()
+    return keep_download(config.media.entry(source)) if source else nullcontext()
 
 
 def write_task(task: ShardTask, config: PreprocessConfig) -> FinishedShard:

@@ -14,7 +14,7 @@ import pyarrow as pa
 from gblend.errors import InputError
 from gblend.pipelines.decoding.clip_types import ClipFailure, EncodedClip
 from gblend.pipelines.decoding.errors import BadSpanError
-from gblend.pipelines.settings import PreprocessConfig, is_table
+from gblend.pipelines.settings import PreprocessConfig
 from gblend.pipelines.shards.finished_shards import changed_files
 from gblend.pipelines.shards.shard_writer import write_modalities, write_new_shard
 from gblend.pipelines.tensor_files import TensorColumn, TensorFiles
@@ -62,8 +62,8 @@ class TensorStatistics:
 
 
 def _open_source(config: PreprocessConfig) -> Any:
-    if not is_table(config.videos):
-        return TensorFiles(config.videos, config.limits, follow_links=config.follow_links)
+    if not config.media.is_table:
+        return TensorFiles(config.media, config.limits)
     # Imported here, because datasets of videos do not need it.
     from gblend.pipelines.feature_table import open_features
 
@@ -73,7 +73,7 @@ def _open_source(config: PreprocessConfig) -> Any:
 def choose_shard_size(clips: pa.ChunkedArray, config: PreprocessConfig) -> int:
     """Return the number of clips in a shard, by the size of their tensors."""
     most = max(1, int(SHARD_BYTES / _open_source(config).clip_bytes(clips)))
-    if config.clips_per_shard is not None or is_table(config.videos):  # One process writes what a table has.
+    if config.clips_per_shard is not None or config.media.is_table:  # One process writes what a table has.
         return config.clips_per_shard or most
     return min(most, max(50, len(clips) // FILE_SHARDS))
 
@@ -132,8 +132,8 @@ def find_changed_features(
     for shard, done in finished.items():
         uris = read_shard_table(store, shard, CLIPS_FILE)["uri"]
         read = np.arange(len(uris))
-        if not is_table(config.videos):
-            read = np.flatnonzero(changed_files(store, shard, config.videos, uris.to_pylist()))
+        if not config.media.is_table:
+            read = np.flatnonzero(changed_files(store, shard, config.media, uris.to_pylist()))
             if not len(read):
                 continue
         known = np.delete(read, list(source.check(uris.take(read).to_pylist()).errors))

@@ -150,9 +150,7 @@ def decode_rows(
     rows: list[dict[str, Any]], modalities: tuple[StoredModality, ...], config: PreprocessConfig
 ) -> Iterator[tuple[dict[str, Any], EncodedClip | ClipFailure]]:
     """Yield every row with its decoded clip or the reason why there is none. Each source file is decoded once."""
-    job = DecodeJob(
-        videos=config.videos, features=config.features, limits=config.limits, follow_links=config.follow_links
-    )
+    media, job = config.media, DecodeJob(features=config.features, limits=config.limits)
     by_source = itertools.groupby(rows, key=lambda row: (row["uri"], audio_file(row), row.get(FRAME_RATE)))
     for (uri, audio, rate_hz), group in by_source:
         source_rows = list(group)
@@ -162,7 +160,8 @@ def decode_rows(
             )
             for row in source_rows
         )
-        request = SourceRequest(uri=uri, clips=clips, modalities=modalities, audio=audio, frame_rate_hz=rate_hz)
+        entry = media.entry(uri, frame_rate_hz=rate_hz)
+        request = SourceRequest(entry=entry, clips=clips, modalities=modalities, audio=audio)
         responses = shared_decoder().clips(request, job)
         for row, response in zip(source_rows, in_order(responses), strict=True):
             yield row, response.outcome

@@ -1,24 +1,23 @@
 """The shared parts of all manifest builders: flags, the listing of videos, and a report on the clips found."""
 
 import os
-from collections.abc import Mapping
+from collections.abc import Callable, Mapping
 from dataclasses import asdict, dataclass, replace
 from typing import Any
 
 import pyarrow as pa
 
-from gblend.pipelines.annotations import Annotations, BadRows, FileContents, SourceVideos, find_copies, name_files
-from gblend.pipelines.annotations.files import clip_paths
-from gblend.pipelines.annotations.frame_folders import FrameFolders, require_frame_rate
+from gblend.pipelines.annotations import Annotations, BadRows, FileContents, SourceVideos, name_files
 from gblend.pipelines.annotations.lengths import SourceLengths
 from gblend.pipelines.annotations.notes import LeftOutNote
 from gblend.pipelines.build_manifest import SharedVideos, build_manifest
 from gblend.pipelines.decoding.clip_types import VideoLength
-from gblend.pipelines.decoding.frame_names import is_frame_folder
 from gblend.pipelines.decoding.subprocess_client import shared_decoder
 from gblend.pipelines.manifest import DrawnSplits, earlier_splits
 from gblend.pipelines.manifest_report import ManifestReport
-from gblend.pipelines.sources.listing import Listing, list_videos
+from gblend.pipelines.media.listing import Listing
+from gblend.pipelines.media.root import MediaRoot
+from gblend.pipelines.sources.listing import archive_notes, list_videos, require_no_linked_clips, require_reachable
 from gblend.process.progress import progress
 from gblend.process.system import IS_UNIX
 from gblend.schemas.tables import FRAME_RATE
@@ -40,14 +39,17 @@ class ManifestPaths:
     """Frames per second of folders of numbered images. With it, each such folder is a video. For events, it is also the
     rate at which annotations count frames; by default that of each video, or of Label Studio's task, or 24."""
 
-    def list_videos(self, frames: FrameFolders | None = None) -> Listing:
-        """List the files below the video root. ``frames`` chooses the folders of frames, in place of the flag."""
-        require_frame_rate(self.frame_rate)
-        frames = frames or (None if self.frame_rate is None else FrameFolders())
-        listing = list_videos(self.videos, follow_links=self.follow_links, frames=frames)
-        if frames is not None and self.frame_rate is not None and not frames.lengths:
-            listing.require_no_linked_clips()
-            raise frames.unused_rate_error(self.videos)
+    @property
+    def media(self) -> MediaRoot:
+        """The video root with its rules."""
+        return MediaRoot(url=self.videos, follow_links=self.follow_links, frame_rate_hz=self.frame_rate)
+
+    def list_videos(self, takes_folder: Callable[[str], bool] | None = None) -> Listing:
+        """List the video root as `MediaRoot.listing` does, and refuse a frame rate that applies to no folder."""
+        listing = list_videos(self.media, takes_folder=takes_folder)
+        if self.frame_rate is not None and listing.frames is not None and not listing.frames.lengths:
+            require_no_linked_clips(listing)
+            raise listing.frames.unused_rate_error(self.videos)
         return listing
 
     def earlier_splits(self, drawn: Mapping[str, Any]) -> dict[str, str]:
@@ -88,32 +90,24 @@ CHECKS = ("bad_rows", "shared_videos", "window_s")
 """Flags that `build_manifest` takes."""
 
 
-def measured_videos(
-    videos: str, files: list[str], *, frame_rate: float | None = None, follow_links: bool = False
-) -> SourceVideos:
+def measured_videos(listing: Listing) -> SourceVideos:
     """Return the videos below a video root.
 
     Remote videos are not measured, because each would have to be downloaded.
     """
-    root = absolute(videos)
-    if not Store(root).is_local:
-        return SourceVideos(files, frames_per_s=frame_rate, root=root)
+    media = listing.root.absolute()
+    is_local = media.is_local
 
     def measure(path: str) -> VideoLength:
-        if is_frame_folder(path):
-            return shared_decoder().measure(path, root, follow_links=follow_links, frame_rate_hz=frame_rate)
-        if follow_links:
-            folder, name = os.path.split(os.path.realpath(os.path.join(Store(root).root, path)))
-            return shared_decoder().measure(name, folder)
-        return shared_decoder().measure(path, root)
+        return shared_decoder().measure(media.entry(path)) if is_local else VideoLength()
 
-    return SourceVideos(files, measure=measure, frames_per_s=frame_rate, root=root)
+    return SourceVideos(listing.files.to_pylist(), measure=measure, frames_per_s=media.frame_rate_hz, root=media.url)
 
 
-def look_for_copies(videos: str, files: pa.Array) -> dict[str, str]:
-    """Find media files with the same contents, with a progress bar."""
-    with progress(f"look for copies among {len(files)} files", "files"):
-        return find_copies(videos, clip_paths(files).to_pylist())
+def look_for_copies(listing: Listing) -> dict[str, str]:
+    """Find entries with the same contents, with a progress bar."""
+    with progress(f"look for copies among {len(listing.files)} files", "files"):
+        return listing.root.find_copies(listing.entries())
 
 
 @dataclass(frozen=True, kw_only=True, slots=True)
@@ -141,12 +135,12 @@ def build(
     listing = listing or flags.list_videos()
     checks = {name: value for name, value in asdict(flags).items() if name in CHECKS}
     with progress(f"find {annotations.table.num_rows} clips", "clips"):
-        lengths = _source_lengths(listing, flags)
+        lengths = _source_lengths(listing)
         table, report = build_manifest(
-            annotations, files=listing.files, copies=copies, frame_rate=flags.frame_rate, lengths=lengths, **checks
+            annotations, files=listing.files, copies=copies, media=listing.root, lengths=lengths, **checks
         )
-    listing.require_reachable(table, report)
-    notes = listing.archive_notes(report)
+    require_reachable(listing, table, report)
+    notes = archive_notes(listing, report)
     if listing.frames is not None:
         notes += [*listing.frames.flow_notes, *map(LeftOutNote, listing.frames.unclear_notes)]
         if flags.frame_rate is not None and listing.frames.lengths and FRAME_RATE not in table.column_names:
@@ -156,13 +150,13 @@ def build(
     return BuiltManifest(table=table, report=report)
 
 
-def _source_lengths(listing: Listing, flags: ManifestPaths) -> SourceLengths:
-    root = Store(absolute(flags.videos))
+def _source_lengths(listing: Listing) -> SourceLengths:
+    root = Store(absolute(listing.root.url))
 
     def measure_s(uri: str) -> float | None:
         if not os.path.isfile(root.path(uri)) or not os.path.getsize(root.path(uri)):
             return None
-        return shared_decoder().measure(uri, root.root, follow_links=flags.follow_links).length_s
+        return shared_decoder().measure(listing.root.entry(uri)).length_s
 
     counts = {} if listing.frames is None else listing.frames.lengths
     return SourceLengths(frame_counts=counts, measure_s=measure_s if root.is_local and IS_UNIX else None)

@@ -31,7 +31,7 @@ from gblend.pipelines.annotations.text_files import (
     whole_number,
 )
 from gblend.pipelines.annotations.times import to_seconds
-from gblend.pipelines.decoding.frame_names import split_source
+from gblend.pipelines.media.names import split_source
 from gblend.pipelines.sources.build import BuiltManifest, SpanFlags, build
 
 Edition = Literal["55", "100"]
@@ -117,6 +117,11 @@ def read_frame_rates(
             stated_hz = filter(None, (to_seconds(recorded[video]), 50.0 if len(video) > len("P01_01") else 60.0))
             rates_hz[video] = min((abs(count / each - durations_s[video]), each) for each in stated_hz)[1]
     return rates_hz
+
+
+def _is_whole_video(folder: str) -> bool:
+    """Tell the frames of a video from the few that the download has once more, for object detection."""
+    return "object_detection_images/" not in folder
 
 
 def _with_column(clips: Annotations, name: str, by_video: Mapping[str, float]) -> Annotations:
@@ -349,10 +354,10 @@ def manifest(
             splits=splits,
             bad_rows=flags.bad_rows,
         )
-    # The download has some frames of each video once more, for object detection.
-    frames = FrameFolders(lambda folder: "object_detection_images/" not in folder)
-    listing = flags.list_videos(frames if video_info or flags.frame_rate is not None else None)
-    if video_info and durations_s and flags.frame_rate is None and frames.lengths:
+    has_rates = bool(video_info) or flags.frame_rate is not None
+    listing = flags.list_videos(_is_whole_video if has_rates else None)
+    frames = listing.frames
+    if video_info and durations_s and flags.frame_rate is None and frames is not None and frames.lengths:
         with open_texts([video_info]) as lists:
             rates_hz = read_frame_rates(lists[video_info], what=video_info, durations_s=durations_s, frames=frames)
         clips = _with_column(clips, "frame_rate_hz", rates_hz)

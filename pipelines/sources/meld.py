@@ -18,7 +18,7 @@ from gblend.pipelines.annotations.files import media_paths, pick_files, to_paths
 from gblend.pipelines.annotations.splits import named_split
 from gblend.pipelines.annotations.table import Annotations, BadRows
 from gblend.pipelines.annotations.text_files import Text, open_texts, whole_number
-from gblend.pipelines.decoding.frame_names import without_extension
+from gblend.pipelines.media.names import without_extension
 from gblend.pipelines.sources.build import BuiltManifest, ListFlags, build
 
 LISTS = ("train_sent_emo.csv", "dev_sent_emo.csv", "test_sent_emo.csv")

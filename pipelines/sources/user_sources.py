@@ -13,7 +13,7 @@ from gblend.pipelines.annotations import (
     read_events,
 )
 from gblend.pipelines.annotations.csv_cells import format_csv
-from gblend.pipelines.annotations.frame_folders import FrameFolders, folders_of_table, require_frame_rate
+from gblend.pipelines.annotations.frame_rates import folders_of_table
 from gblend.pipelines.annotations.table import OWN_PREFIX, Annotations, draw_all_splits
 from gblend.pipelines.annotations.text_beside import add_texts_beside
 from gblend.pipelines.sources.build import (
@@ -24,7 +24,7 @@ from gblend.pipelines.sources.build import (
     look_for_copies,
     measured_videos,
 )
-from gblend.pipelines.sources.listing import list_videos
+from gblend.pipelines.sources.listing import list_videos, require_no_linked_clips
 from gblend.process.progress import progress
 from gblend.schemas.tables import SPLITS
 from gblend.schemas.task import UNCLEAR_EVENT
@@ -57,9 +57,8 @@ def _csv(
         clips = draw_all_splits(clips, val=val, test=test, known=flags.earlier_splits(drawn) | _drawn_before(clips))
     else:
         clips = draw_validation(clips, val, seed=0, known=_drawn_before(clips))
-    listing = flags.list_videos(folders_of_table(clips, flags.frame_rate))
-    files = listing.files
-    return build(clips, flags, listing=listing, copies=look_for_copies(flags.videos, files), drawn=drawn)
+    listing = flags.list_videos(folders_of_table(clips, flags.media))
+    return build(clips, flags, listing=listing, copies=look_for_copies(listing), drawn=drawn)
 
 
 def _drawn_before(clips: Annotations) -> dict[str, str]:
@@ -102,13 +101,13 @@ def _folder(
     """
     listing = flags.list_videos()
     files = listing.files
-    listing.require_no_linked_clips()
-    copies = look_for_copies(flags.videos, files)
+    require_no_linked_clips(listing)
+    copies = look_for_copies(listing)
     drawn = {"val": val, "test": test, "seed": seed, "groups": groups}
     known = flags.earlier_splits(drawn)
     clips = from_folder(files, task=task, shares=(val, test), seed=seed, groups=groups, copies=copies, known=known)
     with progress("read the texts beside the files", "files"):
-        clips = add_texts_beside(clips, videos=flags.videos, files=files, follow_links=flags.follow_links)
+        clips = add_texts_beside(clips, listing.root, files=files)
     return build(clips, flags, listing=listing, copies=copies, drawn=drawn)
 
 
@@ -132,12 +131,10 @@ def _events(
         tiers: Tiers of ELAN or Praat to read. Default: all.
         task: Name of the task.
     """
-    require_frame_rate(frame_rate := flags.frame_rate)  # Annotations may need it, so there need be no folder of frames.
-    listing = list_videos(flags.videos, follow_links=flags.follow_links, frames=FrameFolders() if frame_rate else None)
-    files = listing.files
-    videos = measured_videos(flags.videos, files.to_pylist(), frame_rate=frame_rate, follow_links=flags.follow_links)
+    listing = list_videos(flags.media)  # Annotations may need the frame rate, so there need be no folder of frames.
+    videos = measured_videos(listing)
     found = read_events(annotations, videos=videos, tiers=tiers, bad_rows=flags.bad_rows)
-    copies = look_for_copies(flags.videos, files)
+    copies = look_for_copies(listing)
     with progress(f"measure {len(found.videos)} videos", "videos") as bar:
         for at, name in enumerate(found.videos, start=1):
             if path := videos.find(name):

@@ -97,7 +97,7 @@ def test_what_is_missing_is_said_in_one_line(folder, capsys):
     for options, reason in (
         (["--clips", "3"], "--clips changes nothing with --events; leave it out"),
         ([], "--events needs --annotations"),
-        (["--annotations", table, "--videos", str(folder / "new")], "names no video of test below"),
+        (["--annotations", table, "--videos", str(folder / "new")], "videos to score exists below"),
     ):
         assert evaluate(folder, *options)[0] == 1
         assert reason in capsys.readouterr().err

@@ -25,6 +25,7 @@ from gblend.inference.sources import Source
 from gblend.jobs.cli import main
 from gblend.pipelines.decoding.clip_types import DecodeLimits
 from gblend.pipelines.decoding.subprocess_client import shared_decoder
+from gblend.pipelines.media.root import MediaRoot
 from gblend.pipelines.settings import PreprocessConfig
 from gblend.pipelines.shards.write_shard import write_shard
 from gblend.runs.evaluation import measure_views, open_evaluation
@@ -95,7 +96,7 @@ def predicted(run: str, file: Path, views: Views = VIEWS):
     trained = load_trained(run)
     job = decode_job(trained, limits=DecodeLimits())
     (found,) = FileDecoder(trained=trained, job=job, views=views).decode(
-        [Source(name="", root=str(file.parent), uri=file.name)], shared_decoder()
+        [Source(name="", entry=MediaRoot(url=str(file.parent)).entry(file.name))], shared_decoder()
     )
     return ask(trained, clip_from_rows(dict(found.batches), trained, frames=found.presence["frames"]), views)
 
@@ -144,7 +145,7 @@ def test_without_audio_heads_that_need_it_say_so_and_the_fused_one_follows_the_p
     trained = replace(trained, config=replace(trained.config, missing=policy))
     job = decode_job(trained, limits=DecodeLimits())
     (row,) = FileDecoder(trained=trained, job=job, views=VIEWS).decode(
-        [Source(name="", root=str(made[1]), uri="test-2.mkv")], shared_decoder()
+        [Source(name="", entry=MediaRoot(url=str(made[1])).entry("test-2.mkv"))], shared_decoder()
     )
     found = ask(trained, clip_from_rows(dict(row.batches), trained, frames=row.presence["frames"]), VIEWS)
     needs_all = {f"{task}/{way}" for task in ("action", "event") for way in ("fused", "refit")}

@@ -20,9 +20,9 @@ import pytest
 import gblend
 from gblend.inference.sources import find_sources
 from gblend.inference.video_parts import SlidingWindow, decode_video
-from gblend.pipelines.annotations.files import list_files
 from gblend.pipelines.decoding.clip_types import ClipRequest, DecodeJob, SourceRequest
 from gblend.pipelines.decoding.subprocess_client import shared_decoder
+from gblend.pipelines.media.root import MediaRoot
 from gblend.pipelines.settings import PreprocessConfig
 from gblend.pipelines.shards.write_shard import write_shard
 from gblend.schemas import FeatureSpec, RgbSpec
@@ -194,21 +194,21 @@ def test_files_to_predict_get_their_audio_and_follow_links(tmp_path):
     video(tmp_path / "v/a.mkv")
     write_media(tmp_path / "v/a.wav", waveform=SPEECH)
     shutil.copytree(tmp_path / "v", tmp_path / "links", copy_function=os.symlink)
-    job = DecodeJob(videos="", features=FeatureSpec(modalities=("rgb", "waveform"), rgb=RGB))
+    job = DecodeJob(features=FeatureSpec(modalities=("rgb", "waveform"), rgb=RGB))
 
     def decode(source):
         whole = ClipRequest(clip_id="", start_s=None, end_s=None)
-        request = SourceRequest(uri=source.uri, clips=(whole,), modalities=("waveform",), audio=source.audio)
-        (result,) = shared_decoder().clips(request, source.in_job(job))
+        request = SourceRequest(entry=source.entry, clips=(whole,), modalities=("waveform",), audio=source.audio)
+        (result,) = shared_decoder().clips(request, job)
         return result.outcome
 
     for name, follow_links in (("v", False), ("v/a.mkv", False), ("links", True)):
-        (source,), _ = find_sources(tmp_path / name, follow_links=follow_links)
+        (source,), _ = find_sources(tmp_path / name, MediaRoot(follow_links=follow_links))
         assert decode(source).presence["has_audio"]
         window = SlidingWindow(every_s=1.0, length_s=0.8)
-        first, *_ = decode_video(source.uri, source.in_job(job), window, audio=source.audio)
+        first, *_ = decode_video(source.entry, job, window, audio=source.audio)
         assert first.outcome.presence["has_audio"]
-    (source,), _ = find_sources(tmp_path / "links")
+    (source,), _ = find_sources(tmp_path / "links", MediaRoot())
     assert "--follow-links" in decode(source).message
 
 
@@ -240,7 +240,7 @@ def test_a_linked_split_is_refused_or_followed_and_other_links_are_noted(tmp_pat
         with pytest.raises(gblend.InputError, match=r"is a link to a folder with clips, .* add --follow-links"):
             make()
     assert kinetics(follow_links=True).table["uri"].to_pylist() == [f"{split}/{name}" for split, name in names.items()]
-    assert len(list_files(str(root), follow_links=True)) == 3
+    assert len(MediaRoot(url=str(root), follow_links=True).listing().files) == 3
 
 
 def test_folders_that_may_not_be_read_are_left_out(tmp_path):
@@ -248,7 +248,10 @@ def test_folders_that_may_not_be_read_are_left_out(tmp_path):
     if as_user and not shutil.which("setpriv"):
         pytest.skip("root may read every folder, and setpriv is not installed")
     touch(tmp_path, "dog/a.mp4", "lost+found/b.mp4", "private/c.mp4")
-    code = "import sys; from gblend.pipelines.annotations import list_files as f; print(*f(sys.argv[1], note=print))"
+    code = (
+        "import sys; from gblend.pipelines.media.root import MediaRoot; found = MediaRoot(url=sys.argv[1]).listing(); "
+        "print(*found.notes, *found.files, sep='\\n')"
+    )
     for name in ("lost+found", "private"):
         (tmp_path / name).chmod(0)
     listed = subprocess.run(
@@ -303,7 +306,7 @@ def test_roots_on_a_web_server_and_in_archives(url, web, tmp_path, monkeypatch):
     with tarfile.open(f"{root}.tar", "w") as plain, tarfile.open(f"{root}.tar.gz", "w:gz") as dotted:
         plain.add(root / "dark", "dark")
         dotted.add(root, ".")
-    monkeypatch.setattr("gblend.pipelines.decoding.local_media.READ_BYTES", 4096)
+    monkeypatch.setattr("gblend.pipelines.media.remote_files.READ_BYTES", 4096)
     videos, path = url.format(web=web[0], root=root), f"v/{name}" if url == "{web}" else name
     clips = table_of(root, [f"{path}.mkv,,,train,x"], videos=videos)
     assert pairs(clips) == {f"{path}.mkv": f"{path}.wav"}

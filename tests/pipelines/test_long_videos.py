@@ -17,6 +17,7 @@ from gblend.pipelines.decoding.clip_types import ClipRequest, DecodeJob, DecodeL
 from gblend.pipelines.decoding.errors import DecoderStartError
 from gblend.pipelines.decoding.subprocess_client import DecoderClient
 from gblend.pipelines.manifest import write_manifest
+from gblend.pipelines.media.root import MediaRoot
 from gblend.pipelines.shards import shard_task
 from gblend.storage.scratch import process_scratch
 from tests.support.media import ordinary_clip
@@ -130,8 +131,12 @@ def test_on_ray_the_longest_video_bounds_the_estimate(root, store, tmp_path, mon
 def test_a_download_may_take_longer_than_the_limit_for_decoding(root, store, monkeypatch):
     monkeypatch.setattr("gblend.pipelines.decoding.subprocess_client.GRACE_S", 0.0)
     store.take_counts(latency_s=0.8)  # For each of two requests.
-    job = DecodeJob(videos="s3://b/videos", features=FEATURES, limits=DecodeLimits(max_decode_s=1.5))
-    request = SourceRequest(uri="a.mp4", clips=(ClipRequest(clip_id="a", start_s=0, end_s=0.4),), modalities=("rgb",))
+    job = DecodeJob(features=FEATURES, limits=DecodeLimits(max_decode_s=1.5))
+    request = SourceRequest(
+        entry=MediaRoot(url="s3://b/videos").entry("a.mp4"),
+        clips=(ClipRequest(clip_id="a", start_s=0, end_s=0.4),),
+        modalities=("rgb",),
+    )
     decoder = DecoderClient()
     (result,) = decoder.clips(request, job)
     assert result.outcome.presence["frames"] == 4

@@ -2,9 +2,10 @@ import pyarrow.compute as pc
 import pyarrow.parquet as pq
 import pytest
 
-from gblend.pipelines.annotations import from_csv, from_folder, list_files, parse_table
+from gblend.pipelines.annotations import from_csv, from_folder, parse_table
 from gblend.pipelines.build_manifest import build_manifest
 from gblend.pipelines.manifest import read_manifest, write_manifest
+from gblend.pipelines.media.root import MediaRoot
 
 
 def test_a_spreadsheet_export_reads_like_a_plain_file(tmp_path):
@@ -167,7 +168,8 @@ def test_a_manifest_cannot_replace_a_directory(tmp_path):
 def test_a_written_manifest_passes_the_check_of_preprocess(tmp_path):
     (tmp_path / "v" / "dog").mkdir(parents=True)
     (tmp_path / "v" / "dog" / "-a b.mp4").write_bytes(b"")
-    table, _ = build_manifest(from_folder(list_files(str(tmp_path / "v"))), files=list_files(str(tmp_path / "v")))
+    files = MediaRoot(url=str(tmp_path / "v")).listing().files
+    table, _ = build_manifest(from_folder(files), files=files)
     out = tmp_path / "made" / "clips.parquet"
     write_manifest(table, str(out))
     manifest = read_manifest(str(out))

@@ -15,6 +15,7 @@ from ray.autoscaler.v2.utils import ResourceRequestUtil
 from ray.core.generated.autoscaler_pb2 import ResourceRequestByCount
 
 from gblend.pipelines import ray_rows
+from gblend.pipelines.media.root import MediaRoot
 from gblend.pipelines.ray_rows import (
     DeadlyRowError,
     attempt_row,
@@ -23,7 +24,6 @@ from gblend.pipelines.ray_rows import (
     require_same_media,
     take_results,
 )
-from gblend.pipelines.shards.media_digests import digest_media
 from tests.support.paths import ROOT
 
 SHARDS = 940
@@ -143,7 +143,8 @@ def test_a_row_that_always_kills_its_worker_ends_with_a_problem(ray_session, tmp
 def test_media_that_change_for_all_nodes_during_a_job_are_no_fault_of_one(ray_session, tmp_path):
     for name in ("replaced", "deleted"):
         (tmp_path / name).write_bytes(b"old")
-    planned = digest_media(str(tmp_path), ["replaced", "deleted", "missing"], follow_links=False)
+    root = MediaRoot(url=str(tmp_path))
+    planned = root.digests(["replaced", "deleted", "missing"])
     (tmp_path / "replaced").write_bytes(b"new")
     (tmp_path / "deleted").unlink()
-    require_same_media(count_attempts(), {str(tmp_path): planned})
+    require_same_media(count_attempts(), {root: planned})

@@ -20,6 +20,7 @@ from gblend.pipelines.dataset import ChangedDatasetError, PreprocessConfig, TooM
 from gblend.pipelines.decoding.clip_types import DecodeLimits
 from gblend.pipelines.decoding.errors import DecodeError
 from gblend.pipelines.manifest import write_manifest
+from gblend.pipelines.media.root import MediaRoot
 from gblend.pipelines.tensor_files import read_tensors_of_clip
 from gblend.schemas.features import FeatureSpec
 from gblend.storage.dataset_files import read_dataset_info
@@ -139,7 +140,7 @@ def test_a_bad_file_is_refused_with_the_reason(tmp_path, kind):
     data, message = BAD[kind]
     (tmp_path / "x.npz").write_bytes(data)
     with pytest.raises(DecodeError, match=message) as error:
-        read_tensors_of_clip(str(tmp_path), "x.npz", DecodeLimits(max_memory_gib=0.02))
+        read_tensors_of_clip(MediaRoot(url=str(tmp_path)).entry("x.npz"), DecodeLimits(max_memory_gib=0.02))
     assert "\n" not in str(error.value)
 
 

@@ -13,6 +13,7 @@ from hypothesis import example, given, strategies as st
 from gblend.pipelines.decoding.clip_types import AudioFile, ClipFailure, ClipRequest, DecodeJob, SourceRequest
 from gblend.pipelines.decoding.subprocess_client import DecoderClient
 from gblend.pipelines.decoding.subprocess_pipe import LENGTH, ChildDiedError, pack_json, request_from_json
+from gblend.pipelines.media.root import MediaRoot
 from gblend.schemas import FeatureSpec
 from gblend.schemas.clip_notes import ClipNote, ClipNoteKind
 from gblend.storage.range_index import is_index_of, make_range_index, parse_range_index
@@ -94,8 +95,10 @@ RESPONSES = [
 @example(json.dumps(RESPONSES[2]).encode(), bytes(8))
 def test_any_response_is_a_result_for_a_requested_clip_or_ends_the_decoder(head, body):
     request = SourceRequest(
-        uri="a.mp4", clips=(ClipRequest(clip_id="a", start_s=None, end_s=None),), modalities=("rgb",)
+        entry=MediaRoot().entry("a.mp4"),
+        clips=(ClipRequest(clip_id="a", start_s=None, end_s=None),),
+        modalities=("rgb",),
     )
-    client, job = Received(LENGTH.pack(len(head)) + head + body), DecodeJob(videos="", features=FeatureSpec())
+    client, job = Received(LENGTH.pack(len(head)) + head + body), DecodeJob(features=FeatureSpec())
     with suppress(ChildDiedError):
         assert client._read_result(client.read_json(1.0), request, job, 1.0).index == 0

@@ -22,13 +22,14 @@ from gblend.pipelines.annotations.events.text_forms import (
 from gblend.pipelines.annotations.events.unread_forms import refuse_unread_form
 from gblend.pipelines.annotations.events.videos import EventList, SourceVideos, place_segments
 from gblend.pipelines.annotations.events.xml_forms import parse_xml, read_cvat, read_elan
-from gblend.pipelines.annotations.files import are_media, list_files
+from gblend.pipelines.annotations.files import are_media
 from gblend.pipelines.annotations.json_text import parse_json
 from gblend.pipelines.annotations.notes import ColumnsNote
 from gblend.pipelines.annotations.splits import named_split
 from gblend.pipelines.annotations.table import BadRows, check_bad_rows
 from gblend.pipelines.annotations.table_files import is_typed_table
 from gblend.pipelines.annotations.text_files import counted, lines, open_texts, table_rows
+from gblend.pipelines.media.root import MediaRoot
 from gblend.schemas.task import UNCLEAR_EVENT
 from gblend.storage.files import Store, is_directory, read_bytes
 from gblend.storage.urls import without_signatures
@@ -51,8 +52,9 @@ def read_events(
     """
     files, events = {path: path.rpartition("/")[2]}, EventList()
     if is_directory(path):
-        names = list_files(path, note=events.notes.append, follow_links=True)
-        names = names.filter(are_media(names, EXTENSIONS)).to_pylist()
+        listing = MediaRoot(url=path, follow_links=True).listing()
+        events.notes.extend(listing.notes)
+        names = listing.files.filter(are_media(listing.files, EXTENSIONS)).to_pylist()
         files = {f"{path.rstrip('/')}/{name}": name for name in names}
         if not files:
             raise InputError(f"{path} holds no annotations; their files end with {', '.join(EXTENSIONS)}")

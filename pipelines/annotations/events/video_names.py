@@ -23,7 +23,7 @@ from urllib.parse import parse_qs, unquote
 
 from gblend.errors import shorten
 from gblend.pipelines.annotations.files import AUDIO_EXTENSIONS, MEDIA_EXTENSIONS, is_media
-from gblend.pipelines.decoding.frame_names import is_frame_folder, split_source
+from gblend.pipelines.media.names import is_frame_folder, split_source
 
 UPLOADED = r"[0-9a-f]{8}-(?=.)"
 """Matches the prefix that Label Studio gives the name of an uploaded file, and dates such as ``20240131-``."""

@@ -17,6 +17,7 @@ from gblend.inference.clip_prediction import clip_from_rows, load_encoders, pred
 from gblend.inference.file_prediction import decode_job
 from gblend.pipelines.decoding.clip_types import ClipFailure, ClipRequest, DecodeLimits, SourceRequest, VideoLength
 from gblend.pipelines.decoding.subprocess_client import shared_decoder
+from gblend.pipelines.media.root import MediaRoot
 from gblend.runs.trained_network import TrainedNetwork, load_trained
 from gblend.schemas import FeatureSpec, RgbSpec
 from tests.support.media import gray_level, steady, tone, write_media
@@ -58,9 +59,11 @@ def video(tmp_path_factory) -> Path:
 
 
 def curves_of(trained: TrainedNetwork, video: Path, every_s: float, **options) -> Curves | ClipFailure:
-    job = replace(decode_job(trained, limits=DecodeLimits()), videos=str(video.parent))
+    job = decode_job(trained, limits=DecodeLimits())
     encoders = load_encoders(trained, device="cpu")
-    return predict_curves(video.name, trained, job, encoders, every_s=every_s, **options)
+    return predict_curves(
+        MediaRoot(url=str(video.parent)).entry(video.name), trained, job, encoders, every_s=every_s, **options
+    )
 
 
 def test_a_step_says_what_the_clip_of_its_window_says(trained, video):
@@ -68,13 +71,15 @@ def test_a_step_says_what_the_clip_of_its_window_says(trained, video):
     assert isinstance(curves, Curves)
     assert curves.length_s == pytest.approx(12.0)
     assert len(curves.edges_s) == 21
-    job = replace(decode_job(trained, limits=DecodeLimits()), videos=str(video.parent))
+    job = decode_job(trained, limits=DecodeLimits())
     length_s = window_s(trained)
     for step in (3, 4, 12):
         # The log-mel at the ends of a clip is computed from padding. With a margin, the model gets the same input.
         centre_s, half_s = (step + 0.5) * 0.6, length_s / 2 + 0.2
         clip = ClipRequest(clip_id="", start_s=round(centre_s - half_s, 6), end_s=round(centre_s + half_s, 6))
-        request = SourceRequest(uri=video.name, clips=(clip,), modalities=job.features.modalities)
+        request = SourceRequest(
+            entry=MediaRoot(url=str(video.parent)).entry(video.name), clips=(clip,), modalities=job.features.modalities
+        )
         (result,) = shared_decoder().clips(request, job)
         assert not isinstance(result.outcome, ClipFailure)
         rows = {str(name): row for name, row in result.outcome.batches.items()}

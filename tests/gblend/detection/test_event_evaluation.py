@@ -12,6 +12,7 @@ from gblend.detection.curves import Curves
 from gblend.jobs.evaluate import evaluate as evaluate_job
 from gblend.pipelines.annotations import SourceVideos
 from gblend.pipelines.decoding.clip_types import VideoLength
+from gblend.pipelines.media.root import MediaRoot
 from gblend.schemas.task import Task
 
 TASKS = {
@@ -50,7 +51,11 @@ def evaluate(tmp_path, monkeypatch):
     def evaluate(text, name="events.csv", bad_rows="refuse", every=1.0):
         (tmp_path / name).write_text(text)
         flags = {"threshold": None, "smooth": None, "min_duration_s": None, "device": "cpu", "out": ""}
-        places = {"run": str(tmp_path / "run"), "annotations": str(tmp_path / name), "videos": str(tmp_path)}
+        places = {
+            "run": str(tmp_path / "run"),
+            "annotations": str(tmp_path / name),
+            "media": MediaRoot(url=str(tmp_path)),
+        }
         scored = event_evaluation.evaluate_events(**places, bad_rows=bad_rows, split="test", stride_s=every, **flags)
         return {**scored.scores, "summary": scored.summary}
 

@@ -26,6 +26,7 @@ from gblend.embedding.precision import has_fast_bf16
 from gblend.inference.clip_prediction import load_encoders
 from gblend.jobs.cli import main
 from gblend.pipelines.decoding.clip_types import DecodeJob
+from gblend.pipelines.media.root import MediaRoot
 from gblend.runs.evaluation import measure_views, open_evaluation
 from gblend.runs.trained_network import load_trained
 from gblend.schemas import FeatureSpec, RgbSpec
@@ -228,8 +229,10 @@ def test_files_and_windows_of_a_long_video_are_predicted_like_clips_of_the_datas
         image=lambda at: gray_level(40 + 60 * (at // 22 % 3) + 3 * (at % 22), height=24, width=32),
         waveform=np.concatenate([tone(300.0 * (1 + i), seconds=0.9) for i in range(4)]),
     )
-    job = DecodeJob(videos=str(tmp_path), features=FEATURES)
-    curves = predict_curves("long.mkv", trained, job, load_encoders(trained, device="cpu"), every_s=0.9)
+    job = DecodeJob(features=FEATURES)
+    curves = predict_curves(
+        MediaRoot(url=str(tmp_path)).entry("long.mkv"), trained, job, load_encoders(trained, device="cpu"), every_s=0.9
+    )
     expected = [each.outputs[each.predict_by] for each in predictions]
     np.testing.assert_allclose(curves.probabilities[""][:3], expected, rtol=1e-3)
 

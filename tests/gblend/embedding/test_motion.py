@@ -12,6 +12,7 @@ from gblend.embedding.motion import Motion, describe_flow
 from gblend.embedding.presets import FAST, stored_features
 from gblend.pipelines.decoding.clip_types import ClipRequest, DecodeJob, SourceRequest
 from gblend.pipelines.features.make_clips import make_clips
+from gblend.pipelines.media.root import MediaRoot
 from tests.support.media import steady, write_media
 
 STORED = stored_features(FAST)
@@ -30,8 +31,10 @@ def write_pan(path, *, seconds=1.0, fps=10, side_px=56, widths_per_s=0.2, seed=0
 
 def decoded(path, window_s=None, end_s=None, features=STORED):
     clips = (ClipRequest(clip_id="a", start_s=None, end_s=end_s),)
-    job = DecodeJob(videos=str(path.parent), features=features, window_s=window_s)
-    (result,) = make_clips(SourceRequest(uri=path.name, clips=clips, modalities=("flow",)), job)
+    job = DecodeJob(features=features, window_s=window_s)
+    (result,) = make_clips(
+        SourceRequest(entry=MediaRoot(url=str(path.parent)).entry(path.name), clips=clips, modalities=("flow",)), job
+    )
     return decode_clip(decode_clip_rows(result.outcome.batches, {}), STORED)
 
 

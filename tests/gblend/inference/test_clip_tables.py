@@ -11,6 +11,7 @@ import pytest
 import gblend as gb
 from gblend.inference.clip_tables import sources_of_table
 from gblend.pipelines.annotations.user_table import unlabelled_cells
+from gblend.pipelines.media.root import MediaRoot
 from gblend.storage.files import Store
 
 
@@ -32,7 +33,7 @@ def test_columns_of_bytes_and_tensors_are_ignored_and_a_uuid_may_be_the_id(photo
 def audio_of(video, others, root):
     for name in (video, *others):
         Store(root).put(name, b"x")
-    (source,) = sources_of_table(unlabelled_cells(pa.table({"path": [video]}), what="x"), videos=root, what="x")
+    (source,) = sources_of_table(unlabelled_cells(pa.table({"path": [video]}), what="x"), MediaRoot(url=root), what="x")
     return source.audio and source.audio.uri
 
 

@@ -8,6 +8,7 @@ from gblend.data.stored_clip import decode_clip_rows
 from gblend.inference.video_parts import cut_window
 from gblend.pipelines.decoding.clip_types import ClipRequest, DecodeJob, DecodeLimits, EncodedClip, SourceRequest
 from gblend.pipelines.decoding.subprocess_client import shared_decoder
+from gblend.pipelines.media.root import MediaRoot
 from gblend.schemas import FeatureSpec
 from gblend.storage.flac import from_flac
 from tests.support.media import tone, write_media
@@ -18,8 +19,10 @@ def test_a_window_has_its_part_of_the_waveform_and_none_after_its_end(tmp_path):
     write_media(tmp_path / "a.wav", waveform=audio)
     features = FeatureSpec(modalities=("waveform",))
     clip = ClipRequest(clip_id="a", start_s=0.0, end_s=3.0)
-    request = SourceRequest(uri="a.wav", clips=(clip,), modalities=features.modalities)
-    job = DecodeJob(videos=str(tmp_path), features=features, limits=DecodeLimits())
+    request = SourceRequest(
+        entry=MediaRoot(url=str(tmp_path)).entry("a.wav"), clips=(clip,), modalities=features.modalities
+    )
+    job = DecodeJob(features=features, limits=DecodeLimits())
     (result,) = shared_decoder().clips(request, job)
     assert isinstance(result.outcome, EncodedClip)
     part = decode_once(decode_clip_rows({**result.outcome.batches}, {}), ("waveform",), InputConfig(), features)

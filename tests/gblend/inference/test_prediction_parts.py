@@ -3,7 +3,7 @@
 import json
 import os
 import shutil
-from functools import partial
+from functools import partialmethod
 from hashlib import sha256
 
 import numpy as np
@@ -19,7 +19,7 @@ import gblend as gb
 from gblend.inference import prediction_parts
 from gblend.jobs.cli import main
 from gblend.pipelines.decoding.clip_types import DecodeLimits
-from gblend.pipelines.shards.media_digests import digest_media
+from gblend.pipelines.media.root import MediaRoot
 from gblend.storage.files import Store
 from tests.support.media import steady, write_media
 from tests.support.small_classifiers import BLUE, HERE, RED, image, photo_model, write_audio, write_photos
@@ -115,9 +115,7 @@ def test_a_directory_of_release_0_3_0_keeps_its_rows_when_a_file_is_added(run, p
     shutil.copy(photos / "media/red/0.png", media / "b.png")
     table = run.write_predictions(media, out=out).to_arrow()
     next(out.glob("part-*")).unlink()
-    version = (
-        f"{digest_media(str(media), ['b.png'], follow_links=False)['b.png']} {(media / 'b.png').stat().st_mtime_ns}"
-    )
+    version = f"{MediaRoot(url=str(media)).digests(['b.png'])['b.png']} {(media / 'b.png').stat().st_mtime_ns}"
     hashed = (
         f"[(0, Source(name='{media}/b.png', root='{media}', uri='b.png', audio=None, follow_links=False, "
         f"contents=None, clip_id=None, start_s=None, end_s=None, text=None), ['{version}'])]"
@@ -320,7 +318,7 @@ def test_multi_label_rows_of_release_0_3_0_get_the_labels_of_new_rows(tmp_path, 
 def test_rows_keyed_by_samples_stay_and_new_ones_follow_every_byte(run, tmp_path, predicted, monkeypatch):
     Image.new("RGB", (300, 300), "red").save(path := tmp_path / "a.bmp")
     with monkeypatch.context() as patch:
-        patch.setattr("gblend.pipelines.shards.media_digests.digest_media", partial(digest_media, only_samples=True))
+        patch.setattr(MediaRoot, "digests", partialmethod(MediaRoot.digests, only_samples=True))
         run.write_predictions(path, out=tmp_path / "former")
     for out in ("former", "new"):
         run.write_predictions(path, out=tmp_path / out)

@@ -10,6 +10,7 @@ from gblend.automl.checks import length_to_loop_s
 from gblend.data.clip_contents import read_contents
 from gblend.data.clip_index import read_index
 from gblend.inspection.file_properties import are_portrait, file_properties
+from gblend.pipelines.media.root import MediaRoot
 from gblend.results.score_warnings import duplicate_warnings, prediction_warnings
 from gblend.results.shortcuts import find_shortcuts
 from gblend.scoring.guessing import guess
@@ -60,7 +61,7 @@ def test_the_properties_are_those_of_the_upright_source_file_and_an_image_has_no
     info = read_dataset_info(data)
     index = read_index(data, info, "train", ())
     contents, is_portrait = read_contents(data, index), are_portrait(data, info, index)
-    found = file_properties(contents, index.uris, videos=str(tmp_path), is_portrait=is_portrait)
+    found = file_properties(contents, index.uris, media=MediaRoot(url=str(tmp_path)), is_portrait=is_portrait)
     assert {uri: [each.format(each.values[at]) for each in found] for at, uri in enumerate(index.uris)} == {
         "a.mkv": ["1 s", "video or audio", "audio", "64 x 48 px", "25 fps", "SDR", "8000 Hz"],
         "b.jpg": ["nan s", "only an image", "none", "48 x 64 px", "nan fps", "SDR", "nan Hz"],

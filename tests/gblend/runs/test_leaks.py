@@ -8,6 +8,7 @@ import numpy as np
 import pytest
 
 import gblend as gb
+from gblend.pipelines.media.digests import Digest
 from gblend.runs.seen_clips import ScoredClips, read_seen, seen_files, write_seen
 from tests.support.feature_tables import CLASSES, SPLITS, noisy_vectors
 from tests.support.local_search import train_trials_here
@@ -97,14 +98,18 @@ def test_the_holdout_set_of_arrays_is_known_by_its_values():
 
 def test_a_file_takes_about_ten_bytes():
     files = {f"class/{at}.mp4": f"{at:016x}" for at in range(50_000)}
-    write_seen("seen.parquet", [seen_files(files)])
+    write_seen("seen.parquet", [seen_files(parsed(files))])
     assert Path("seen.parquet").stat().st_size < 12 * len(files)
     (seen,) = read_seen("seen.parquet")
     assert verdicts(seen, {"copy": f"{7:016x}", "class/7.mp4": "f" * 16}) == ["same", "new"]
 
 
+def parsed(texts):
+    return {uri: Digest.parse(text) for uri, text in texts.items()}
+
+
 def verdicts(seen, digests):
-    matches = seen.match(ScoredClips(clip_ids=[*digests], uris=[*digests], digests=digests))
+    matches = seen.match(ScoredClips(clip_ids=[*digests], uris=[*digests], digests=parsed(digests)))
     names = ("same", "same_samples", "same_name", "incomparable")
     return [next((name for name in names if getattr(matches, name)[row]), "new") for row in range(len(digests))]
 
@@ -128,4 +133,4 @@ SAMPLES = "0" * 16
     ],
 )
 def test_a_digest_that_does_not_cover_the_contents_proves_no_more_than_it_can(training_files, files, expected):
-    assert verdicts(seen_files(training_files), files) == expected
+    assert verdicts(seen_files(parsed(training_files)), files) == expected

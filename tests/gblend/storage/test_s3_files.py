@@ -11,7 +11,7 @@ from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 import pytest
 
 from gblend.errors import StoreError
-from gblend.pipelines.decoding.local_media import local_media
+from gblend.pipelines.media.root import MediaRoot
 from gblend.storage.files import Store
 from tests.support.s3_objects import objects, put
 
@@ -130,7 +130,7 @@ def refusing_endpoint(monkeypatch):
 
 def test_a_network_that_fails_is_an_error_for_input_and_output(refusing_endpoint, monkeypatch):
     monkeypatch.setattr("time.sleep", lambda seconds: None)
-    with pytest.raises(StoreError) as caught, local_media("s3://bucket/v", "a.mp4"):
+    with pytest.raises(StoreError) as caught, MediaRoot(url="s3://bucket/v").entry("a.mp4").on_disk():
         pass
     assert "EndpointConnectionError" in str(caught.value)
     assert "127.0.0.1" not in str(caught.value)

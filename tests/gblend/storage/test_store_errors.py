@@ -11,7 +11,7 @@ from fsspec.implementations.memory import MemoryFileSystem
 
 from gblend.data.shard_reader import ClipReader
 from gblend.errors import StoreError
-from gblend.pipelines.decoding.local_media import local_media
+from gblend.pipelines.media.root import MediaRoot
 from gblend.pipelines.settings import PreprocessConfig
 from gblend.runs.checkpoints import CheckpointManager
 from gblend.runs.run_files import finished_run
@@ -190,7 +190,7 @@ def test_a_url_with_credentials_is_refused_without_repeating_them(url, monkeypat
     for use in (
         lambda: Store(url),
         lambda: read_bytes(url),
-        lambda: local_media(url, "a.mp4").__enter__(),
+        lambda: MediaRoot(url=url).entry("a.mp4").on_disk().__enter__(),
         lambda: PreprocessConfig(manifest=url, videos="v", out="o"),
     ):
         with pytest.raises(ValueError, match="must not hold credentials") as caught:

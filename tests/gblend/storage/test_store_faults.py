@@ -22,7 +22,7 @@ import gblend
 from benchmarks.shared.fault_proxy import fault_proxy, issue_key
 from gblend.jobs.cli import main
 from gblend.pipelines.decoding.errors import UnavailableError
-from gblend.pipelines.decoding.local_media import local_media
+from gblend.pipelines.media.root import MediaRoot
 from gblend.runs.checkpoints import save_state
 from gblend.storage.files import read_bytes
 from gblend.storage.web_cache import cached_download
@@ -194,7 +194,7 @@ def test_without_keys_a_public_bucket_is_read_but_never_written(proxy, s3_client
     clips = gblend.Manifest.from_folder(f"{proxy.s3}/videos")
     assert clips.table.num_rows == 20
     fail_video(proxy, itertools.repeat((403, "AccessDenied")))
-    with pytest.raises(UnavailableError, match="access is denied"), local_media(clips.videos, VIDEO):
+    with pytest.raises(UnavailableError, match="access is denied"), MediaRoot(url=clips.videos).entry(VIDEO).on_disk():
         pass
     with pytest.raises(gblend.StoreError, match="there are no credentials"):
         clips.save(f"{proxy.s3}/clips.parquet")

@@ -19,7 +19,7 @@ import gblend
 from benchmarks.shared.fault_proxy import fault_proxy
 from gblend.errors import StoreError
 from gblend.pipelines.decoding.errors import MissingFileError, NotAFileError, UnavailableError
-from gblend.pipelines.decoding.local_media import local_media
+from gblend.pipelines.media.root import MediaRoot
 from gblend.runs.checkpoints import CheckpointManager
 from gblend.runs.event_files import TensorBoard
 from gblend.storage.files import Store
@@ -56,7 +56,7 @@ def store(cloud, monkeypatch):
 
 
 def download(store, name):
-    with local_media(store.url, name) as path:
+    with MediaRoot(url=store.url).entry(name).on_disk() as path:
         return Path(path).read_bytes()
 
 

@@ -1,7 +1,8 @@
 """Copies of a video are found whatever their names, and stay in one split."""
 
-from gblend.pipelines.annotations import find_copies, from_folder, parse_table
+from gblend.pipelines.annotations import from_folder, parse_table
 from gblend.pipelines.build_manifest import build_manifest
+from gblend.pipelines.media.root import MediaRoot
 
 VIDEOS = {
     "dog/a.mp4": b"x" * 9000,
@@ -17,7 +18,8 @@ def test_only_whole_copies_are_found(tmp_path):
     for name, data in videos.items():
         (tmp_path / name).parent.mkdir(exist_ok=True)
         (tmp_path / name).write_bytes(data)
-    assert find_copies(str(tmp_path), [*videos, "dog/gone.mp4"]) == {"dog/a.mp4": "cat/c.mp4"}
+    root = MediaRoot(url=str(tmp_path))
+    assert root.find_copies(map(root.entry, [*videos, "dog/gone.mp4"])) == {"dog/a.mp4": "cat/c.mp4"}
 
 
 def test_copies_stay_in_one_split_and_other_labels_are_named():

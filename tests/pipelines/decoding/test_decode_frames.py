@@ -11,8 +11,8 @@ from gblend.pipelines.decoding.clip_builder import DecodedClip
 from gblend.pipelines.decoding.clip_types import ClipFailure, ClipRequest, DecodeLimits
 from gblend.pipelines.decoding.decode_frames import decode_clips
 from gblend.pipelines.decoding.errors import DecodeError, TooLargeError, UnreadableError
-from gblend.pipelines.decoding.local_media import resolve
 from gblend.pipelines.decoding.media_file import MediaFile
+from gblend.pipelines.media.local_files import resolve
 from gblend.schemas.features import RgbSpec
 from tests.support.media import gray_level, note_texts, steady, tone, write_media
 from tests.support.odd_media import ODD, SECONDS, TONE_HZ, level_at, write_odd

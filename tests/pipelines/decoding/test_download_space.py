@@ -88,10 +88,11 @@ HOLD = """
 import sys
 from gblend.pipelines.decoding.clip_types import DecodeLimits
 from gblend.pipelines.decoding.downloads import hold_download
+from gblend.pipelines.media.root import MediaRoot
 from gblend.storage.scratch import process_scratch
 process_scratch()
 print("started", flush=True)
-with hold_download(sys.argv[1], "a.mp4") as download:
+with hold_download(MediaRoot(url=sys.argv[1]).entry("a.mp4")) as download:
     print(download.fetch(DecodeLimits()), flush=True)
     sys.stdin.read()
 """

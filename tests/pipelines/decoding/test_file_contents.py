@@ -6,8 +6,8 @@ import pytest
 
 from gblend.pipelines.decoding.errors import UnreadableError
 from gblend.pipelines.decoding.file_contents import describe_file
-from gblend.pipelines.decoding.local_media import resolve
 from gblend.pipelines.decoding.media_file import MediaFile
+from gblend.pipelines.media.local_files import resolve
 from tests.support.media import write_video
 
 POINTER = b"version https://git-lfs.github.com/spec/v1\noid sha256:" + b"ab" * 32 + b"\nsize 812345\n"

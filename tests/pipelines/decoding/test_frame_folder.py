@@ -10,8 +10,9 @@ import pytest
 from PIL import Image
 
 from gblend.pipelines.decoding.clip_types import ClipRequest, DecodeJob, DecodeLimits, SourceRequest
-from gblend.pipelines.decoding.frame_names import find_frames
 from gblend.pipelines.features.make_clips import make_clips
+from gblend.pipelines.media.frame_names import find_frames
+from gblend.pipelines.media.root import MediaRoot
 from gblend.schemas import FeatureSpec, FlowSpec, RgbSpec
 from tests.support.frame_folders import write_frames
 
@@ -19,11 +20,20 @@ RAW = FeatureSpec(modalities=("rgb",), rgb=RgbSpec(fps=10.0, short_side_px=24, c
 
 
 def clip_of(
-    root, uri="v/", *, rate_hz: Any = 10.0, span: Any = (None, None), features=RAW, only_frames=None, **job
+    root,
+    uri="v/",
+    *,
+    rate_hz: Any = 10.0,
+    span: Any = (None, None),
+    features=RAW,
+    only_frames=None,
+    follow_links=False,
+    **job,
 ) -> Any:
     clip = ClipRequest(clip_id="a", start_s=span[0], end_s=span[1], only_frames=only_frames)
-    request = SourceRequest(uri=uri, clips=(clip,), modalities=features.modalities, frame_rate_hz=rate_hz)
-    (result,) = make_clips(request, DecodeJob(videos=str(root), features=features, **job))
+    entry = MediaRoot(url=str(root), follow_links=follow_links).entry(uri, frame_rate_hz=rate_hz)
+    request = SourceRequest(entry=entry, clips=(clip,), modalities=features.modalities)
+    (result,) = make_clips(request, DecodeJob(features=features, **job))
     return result.outcome
 
 

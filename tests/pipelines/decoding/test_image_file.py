@@ -16,6 +16,7 @@ from gblend.pipelines.decoding.clip_types import ClipFailure, ClipRequest, Decod
 from gblend.pipelines.decoding.errors import TooLargeError
 from gblend.pipelines.decoding.image_file import read_image
 from gblend.pipelines.features.make_clips import make_clips
+from gblend.pipelines.media.root import MediaRoot
 from gblend.schemas.features import FeatureSpec, RgbSpec
 
 RED, BLUE, WHITE = (220, 0, 0), (0, 0, 220), (255, 255, 255)
@@ -25,9 +26,11 @@ IMAGE = Image.fromarray(PIXELS)
 
 def decode(tmp_path, name, *, version=5, **span) -> Any:
     clip = ClipRequest(clip_id=name, start_s=span.get("start_s"), end_s=None)
-    request = SourceRequest(uri=name, clips=(clip,), modalities=("rgb", "flow", "logmel"))
+    request = SourceRequest(
+        entry=MediaRoot(url=str(tmp_path)).entry(name), clips=(clip,), modalities=("rgb", "flow", "logmel")
+    )
     features = FeatureSpec(rgb=RgbSpec(codec="raw", short_side_px=16), format_version=version)
-    (result,) = make_clips(request, DecodeJob(videos=str(tmp_path), features=features))
+    (result,) = make_clips(request, DecodeJob(features=features))
     return result.outcome
 
 

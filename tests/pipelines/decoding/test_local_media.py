@@ -5,7 +5,6 @@ from contextlib import contextmanager
 
 import pytest
 
-from gblend.pipelines.annotations import list_files
 from gblend.pipelines.decoding.clip_types import ClipFailure
 from gblend.pipelines.decoding.errors import (
     MissingFileError,
@@ -15,7 +14,8 @@ from gblend.pipelines.decoding.errors import (
     UnavailableError,
     UnreadableError,
 )
-from gblend.pipelines.decoding.local_media import local_media, resolve
+from gblend.pipelines.media.local_files import resolve
+from gblend.pipelines.media.root import MediaRoot
 from gblend.storage.scratch import process_scratch
 from tests.support.media import steady, write_media
 from tests.support.s3_objects import put
@@ -79,7 +79,7 @@ def test_a_folder_without_permission_is_unavailable_not_missing(tmp_path):
         with (
             unprivileged(),
             pytest.raises(UnavailableError, match=r"'closed/a\.mp4' cannot be read: Permission denied") as raised,
-            local_media(str(tmp_path), "closed/a.mp4"),
+            MediaRoot(url=str(tmp_path)).entry("closed/a.mp4").on_disk(),
         ):
             pass
     finally:
@@ -92,16 +92,16 @@ def test_a_folder_without_permission_is_unavailable_not_missing(tmp_path):
 )
 def test_any_name_of_an_object_is_fetched_as_it_is(s3_client, s3_bucket, name):
     put(s3_client, s3_bucket, f"videos/{name}", b"media of " + name.encode())
-    with local_media(f"s3://{s3_bucket}/videos", name) as path, open(path, "rb") as file:
+    with MediaRoot(url=f"s3://{s3_bucket}/videos").entry(name).on_disk() as path, open(path, "rb") as file:
         assert file.read() == b"media of " + name.encode()
     assert not os.path.exists(path)
-    assert list_files(f"s3://{s3_bucket}/videos").to_pylist() == [name]
+    assert MediaRoot(url=f"s3://{s3_bucket}/videos").listing().files.to_pylist() == [name]
 
 
 def test_a_download_is_one_look_and_one_request_into_the_scratch_directory(s3_server, s3_client, s3_bucket):
     put(s3_client, s3_bucket, "v/a.mp4", b"m" * 3_000_000)
     before = len(s3_server.requests())
-    with local_media(f"s3://{s3_bucket}/v", "a.mp4", max_bytes=3_000_000) as path:
+    with MediaRoot(url=f"s3://{s3_bucket}/v").entry("a.mp4").on_disk(max_bytes=3_000_000) as path:
         assert path.startswith(process_scratch())
         assert os.path.getsize(path) == 3_000_000
     assert s3_server.requests()[before:] == [f"HEAD /{s3_bucket}/v/a.mp4", f"GET /{s3_bucket}/v/a.mp4"]
@@ -113,7 +113,7 @@ def test_an_object_that_is_too_large_is_refused_before_a_byte_of_it_is_fetched(s
     before = len(s3_server.requests())
     with (
         pytest.raises(TooLargeError, match=r"'a\.mp4' has 1,001 bytes, allowed are 1,000"),
-        local_media(f"s3://{s3_bucket}/v", "a.mp4", max_bytes=1000),
+        MediaRoot(url=f"s3://{s3_bucket}/v").entry("a.mp4").on_disk(max_bytes=1000),
     ):
         pass
     assert s3_server.requests()[before:] == [f"HEAD /{s3_bucket}/v/a.mp4"]
@@ -133,5 +133,5 @@ def test_an_object_that_is_too_large_is_refused_before_a_byte_of_it_is_fetched(s
 )
 def test_what_is_no_file_below_the_root_is_a_reason(s3_client, s3_bucket, uri, error):
     put(s3_client, s3_bucket, "v/folder/a.mp4", b"1")
-    with pytest.raises(error), local_media(f"s3://{s3_bucket}/v", uri):
+    with pytest.raises(error), MediaRoot(url=f"s3://{s3_bucket}/v").entry(uri).on_disk():
         pass

@@ -10,6 +10,7 @@ from gblend.pipelines.decoding.clip_types import ClipFailure, ClipRequest, Decod
 from gblend.pipelines.decoding.media_file import MediaFile
 from gblend.pipelines.features import make_clips as make_clips_module
 from gblend.pipelines.features.make_clips import encode_frame, encode_gray, make_clips
+from gblend.pipelines.media.root import MediaRoot
 from gblend.schemas.features import MODALITIES, FeatureSpec, RgbSpec
 from tests.support.media import gray_level, ordinary_clip, steady, tone, write_media
 
@@ -18,8 +19,10 @@ RGB = RgbSpec(fps=10.0, fixed_size_px=(48, 64))
 
 def make_clip(root, uri, *modalities, start_s=None, end_s=None):
     clip = ClipRequest(clip_id=uri, start_s=start_s, end_s=end_s)
-    request = SourceRequest(uri=uri, clips=(clip,), modalities=modalities or MODALITIES)
-    (result,) = make_clips(request, DecodeJob(videos=str(root), features=FeatureSpec(rgb=RGB)))
+    request = SourceRequest(
+        entry=MediaRoot(url=str(root)).entry(uri), clips=(clip,), modalities=modalities or MODALITIES
+    )
+    (result,) = make_clips(request, DecodeJob(features=FeatureSpec(rgb=RGB)))
     return result.outcome
 
 
@@ -137,8 +140,8 @@ def test_clips_of_a_file_are_made_together_and_each_fails_alone(tmp_path):
     ordinary_clip(tmp_path / "a.mp4")
     spans = [(0.0, 0.4), (0.5, 0.2), (0.2, 0.6)]
     clips = tuple(ClipRequest(clip_id=f"c{i}", start_s=s, end_s=e) for i, (s, e) in enumerate(spans))
-    request = SourceRequest(uri="a.mp4", clips=clips, modalities=MODALITIES)
-    job = DecodeJob(videos=str(tmp_path), features=FeatureSpec(rgb=RGB))
+    request = SourceRequest(entry=MediaRoot(url=str(tmp_path)).entry("a.mp4"), clips=clips, modalities=MODALITIES)
+    job = DecodeJob(features=FeatureSpec(rgb=RGB))
     results = {r.index: r.outcome for r in make_clips(request, job)}
     assert results[1].reason == "bad-span"
     for i in (0, 2):

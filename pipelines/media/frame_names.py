@@ -1,7 +1,6 @@
 """Tell by their names which files of a folder are the frames of a video, and in which order.
 
-A folder of frames has a path that ends with a slash, in listings, manifests and requests. So no store must be asked
-whether a path is a folder. Manifest, digests and decoder all find its frames here.
+Manifest, digests and decoder all find the frames here.
 
 The frames are the images whose names differ in one number: ``img_00001.jpg``, ``7.png``, ``take2_0001_rgb.png``.
 """
@@ -12,7 +11,7 @@ from collections.abc import Collection, Iterable, Mapping, Sequence
 from dataclasses import dataclass
 from itertools import pairwise
 
-from gblend.pipelines.decoding.clip_types import IMAGE_EXTENSIONS
+from gblend.pipelines.media.names import IMAGE_EXTENSIONS
 
 NUMBER = re.compile(r"([0-9]{1,18})")
 
@@ -39,30 +38,6 @@ class FrameNames:
         if self.rivals:
             return f"holds several series of images, such as {' and '.join(self.rivals)}; give each a folder of its own"
         return "holds only flow images, and no frames" if self.flow else "holds no numbered images"
-
-
-def is_frame_folder(uri: str) -> bool:
-    """Whether a path is that of a folder of frames."""
-    return uri.endswith("/")
-
-
-def split_source(path: str) -> tuple[str, str]:
-    """Return the parent folder and the name of a file or of a folder of frames.
-
-    >>> split_source("v/a.mp4"), split_source("v/a/"), split_source("a/")
-    (('v', 'a.mp4'), ('v', 'a/'), ('', 'a/'))
-    """
-    parent, slash, name = path.removesuffix("/").rpartition("/")
-    return parent or slash, name + "/" * is_frame_folder(path)
-
-
-def without_extension(path: str) -> str:
-    """Return the path of a file without its extension, or that of a folder of frames without its slash.
-
-    >>> without_extension("v/a.1.mp4"), without_extension("v/a.1/")
-    ('v/a.1', 'v/a.1')
-    """
-    return path[:-1] if is_frame_folder(path) else path.rpartition(".")[0]
 
 
 def find_frames(names: Iterable[str]) -> FrameNames:

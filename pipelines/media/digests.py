@@ -1,0 +1,171 @@
+"""Digests, which tell an entry from another one with the same name and time. Those of local entries are computed here.
+
+A local digest covers the size and three samples of the bytes. That is enough for large files with a variable bit rate,
+whose size changes with an edit, and which take as long to read as to decode. All other files are also hashed whole.
+Earlier releases did not do that, so two digests are compared by the parts that both have.
+
+The digest of a remote file has the size and the ETag or checksum that the store lists.
+
+A folder of frames counts as one file: its samples are the numbers and sizes of all frames, and the bytes of three
+frames.
+"""
+
+import os
+import re
+from collections.abc import Iterable
+from concurrent.futures import ThreadPoolExecutor
+from dataclasses import dataclass
+from hashlib import blake2b, file_digest
+
+from gblend.pipelines.decoding.errors import DecodeError
+from gblend.pipelines.media.local_files import local_frames, resolve
+from gblend.pipelines.media.names import is_frame_folder
+from gblend.storage.files import sha256_of
+
+LOCAL = "local"
+
+TIME_STAMPS = ("mtime", "created")
+
+SAMPLE_BYTES, THREADS, FILES_PER_TASK = 16 << 10, 16, 256
+
+SMALL_BYTES = 1 << 20
+"""Files up to this size are hashed whole, which takes about as long as seeking to the samples."""
+
+VARIABLE_RATE = (
+    *(".mp4", ".m4v", ".mov", ".mkv", ".webm", ".m4a", ".flac", ".ogg", ".opus"),
+    *(".jpg", ".jpeg", ".png", ".webp", ".heic", ".heif", ".hif", ".avif"),
+)
+
+UNCOMPRESSED_TRACK = re.compile(rb"A_PCM/|V_UNCOMPRESSED|(?:sowt|twos|[lif]pcm|in24|in32|fl32|raw |2vuy|v210)\0{6}")
+"""Matches the names of uncompressed codecs in the headers of Matroska and MP4."""
+
+
+@dataclass(frozen=True, kw_only=True, slots=True)
+class Digest:
+    """The digest of an entry. ``str`` gives the text that is stored. Only those of one ``store`` can be compared."""
+
+    store: str
+    """`LOCAL`, or the name of a remote store's stamp, such as ``ETag``. Empty without a digest or a stamp."""
+    value: str
+    """The hash of the samples, or the stamp."""
+    whole: str = ""
+    """The hash of all bytes of a local entry, if it was computed."""
+    size: int | None = None
+    """The bytes of a remote entry."""
+
+    @classmethod
+    def parse(cls, text: str) -> "Digest":
+        """Read a stored digest: ``SAMPLES``, ``SAMPLES+WHOLE`` or ``SIZE STORE STAMP``.
+
+        >>> Digest.parse("5 ETag a")
+        Digest(store='ETag', value='a', whole='', size=5)
+        >>> [str(Digest.parse(text)) for text in ("0f3a", "0f3a+77", "5  ", "")]
+        ['0f3a', '0f3a+77', '5  ', '']
+        """
+        if " " in text:
+            size, store, value = text.split(" ", 2)
+            return cls(store=store, value=value, size=int(size))
+        samples, _, whole = text.partition("+")
+        return cls(store=LOCAL if text else "", value=samples, whole=whole)
+
+    def __str__(self) -> str:
+        if self.size is not None:
+            return f"{self.size} {self.store} {self.value}"
+        return f"{self.value}+{self.whole}" if self.whole else self.value
+
+    @property
+    def is_of_contents(self) -> bool:
+        """Whether a copy of the file has the same digest. Some stores list only a time."""
+        return self.store not in ("", *TIME_STAMPS)
+
+    @property
+    def is_of_whole_file(self) -> bool:
+        """Whether it is known to cover more than samples of the bytes."""
+        return self.store != LOCAL or bool(self.whole)
+
+    def of_samples(self) -> "Digest":
+        """Return the digest without `whole`."""
+        return Digest(store=self.store, value=self.value) if self.whole else self
+
+    def differs_from(self, other: "Digest") -> bool | None:
+        """Whether two digests are of different files. None if that is unknown, because they are of different stores.
+
+        >>> others = ("5 ETag a", "5 ETag b", "6 crc32c b", "5 crc32c b", "0f3a")
+        >>> [Digest.parse("5 ETag a").differs_from(Digest.parse(text)) for text in others]
+        [False, True, True, None, None]
+        """
+        if self.size is not None and other.size is not None and self.size != other.size:
+            return True
+        if self.store != other.store:
+            return None
+        if self.whole and other.whole:
+            return self != other
+        return self.value != other.value
+
+
+NO_DIGEST = Digest(store="", value="")
+"""Stands for the digest of a file on a web server, or of a row of a table."""
+
+
+@dataclass(frozen=True, kw_only=True, slots=True)
+class FileVersion:
+    """What changes when an entry is written again. ``str`` gives the text in the keys of stored predictions."""
+
+    digest: Digest
+    modified_ns: int | None = None
+    """The latest mtime of the files of a local entry."""
+
+    def __str__(self) -> str:
+        if self.modified_ns is None:
+            return f"{self.digest.size} {self.digest.value}"
+        return f"{self.digest} {self.modified_ns}"
+
+
+def digest_local(folder: str, uris: Iterable[str], *, follow_links: bool, only_samples: bool) -> dict[str, Digest]:
+    """Return the digests of the readable entries among ``uris`` below a local folder."""
+    root, names = os.path.realpath(folder), list(dict.fromkeys(uris))
+
+    def digest(uri: str) -> Digest | None:
+        try:
+            if is_frame_folder(uri):
+                return _digest_frames(resolve(root, uri, follow_links=follow_links), only_samples=only_samples)
+            path = os.path.realpath(os.path.join(root, uri))
+            if not os.path.isfile(path) or not (follow_links or os.path.commonpath([root, path]) == root):
+                return None
+            return _digest_file(path, uri, only_samples=only_samples)
+        except (OSError, ValueError, DecodeError):  # Decoding reports why. A path with a null byte is a ValueError.
+            return None
+
+    count = min(FILES_PER_TASK, 1 + len(names) // THREADS)
+    parts = [names[start : start + count] for start in range(0, len(names), count)]
+    with ThreadPoolExecutor(THREADS) as pool:
+        digests = [each for part in pool.map(lambda part: [*map(digest, part)], parts) for each in part]
+    return {uri: each for uri, each in zip(names, digests, strict=True) if each is not None}
+
+
+def _digest_file(path: str, uri: str, *, only_samples: bool) -> Digest:
+    with open(path, "rb") as file:
+        size, samples = os.fstat(file.fileno()).st_size, b""
+        for start in sorted({0, size // 2, max(0, size - SAMPLE_BYTES)}):
+            file.seek(start)
+            samples += file.read(SAMPLE_BYTES)
+        digest = blake2b(size.to_bytes(8) + samples, digest_size=8).hexdigest()
+        is_enough = (
+            size > SMALL_BYTES and uri.lower().endswith(VARIABLE_RATE) and not UNCOMPRESSED_TRACK.search(samples)
+        )
+        if only_samples or is_enough or size <= 2 * SAMPLE_BYTES:  # The samples cover such a tiny file.
+            return Digest(store=LOCAL, value=digest)
+        file.seek(0)
+        return Digest(store=LOCAL, value=digest, whole=file_digest(file, "sha256").hexdigest()[:16])
+
+
+def _digest_frames(folder: str, *, only_samples: bool) -> Digest:
+    numbers, names = zip(*local_frames(folder), strict=True)
+    paths = [os.path.join(folder, name) for name in names]
+    sizes = [*map(os.path.getsize, paths)]
+    samples = [_digest_file(paths[at], "", only_samples=True).value for at in (0, len(paths) // 2, -1)]
+    digest = blake2b(repr((numbers, sizes, samples)).encode(), digest_size=8).hexdigest()
+    if only_samples or (sum(sizes) > SMALL_BYTES and all(name.lower().endswith(VARIABLE_RATE) for name in names)):
+        return Digest(store=LOCAL, value=digest)
+    whole = blake2b("".join(map(sha256_of, paths)).encode(), digest_size=8).hexdigest()
+    return Digest(store=LOCAL, value=digest, whole=whole)

@@ -1,0 +1,115 @@
+"""List what lies below a root, in the same way on a disk and in a store (`MediaRoot.listing`).
+
+Paths stay in an Arrow column, because a root may have millions. Links to folders may lead out of the root, so they are
+followed only by its rule. Folders that cannot be read are left out, and so are names that are not UTF-8, because Arrow
+cannot store them.
+"""
+
+import re
+import shlex
+from collections.abc import Callable, Iterable, Iterator
+from dataclasses import dataclass, field
+from typing import Any
+
+import pyarrow as pa
+
+from gblend.errors import shorten
+from gblend.pipelines.annotations.column_names import find_table_columns
+from gblend.pipelines.annotations.files import HIDDEN, clip_paths, is_media, is_utf8
+from gblend.pipelines.annotations.frame_folders import FrameFolders
+from gblend.pipelines.annotations.table_files import open_table, to_text
+from gblend.pipelines.media.local_tree import PassedOver, walk
+from gblend.pipelines.media.root import MediaEntry, MediaRoot
+from gblend.schemas.tables import pc
+from gblend.storage.files import Store
+
+
+@dataclass(frozen=True, kw_only=True, slots=True)
+class Listing:
+    """What lies below a root."""
+
+    root: MediaRoot
+    files: pa.Array
+    """The sorted paths of all files, with folders in place of their frames. For a table, the names of its clips."""
+    passed: PassedOver = field(default_factory=PassedOver)
+    frames: FrameFolders | None = None
+    """The folders of frames among the files. None: images are files like others."""
+    notes: tuple[str, ...] = ()
+    """A line about each kind of link, folder or name that is left out."""
+
+    def entries(self) -> Iterator[MediaEntry]:
+        """Yield the entries that can be clips: videos, folders of frames and audio or, if there are none, images."""
+        for path in clip_paths(self.files):
+            yield self.root.entry(path.as_py())
+
+
+def list_root(
+    root: MediaRoot, *, takes_folder: Callable[[str], bool] | None, enters: Callable[[str], bool] | None
+) -> Listing:
+    """Return the result of `MediaRoot.listing`."""
+    frames = None
+    if takes_folder is not None:
+        frames = FrameFolders(takes_folder)
+    elif root.frame_rate_hz is not None:
+        frames = FrameFolders()
+    if root.is_table:
+        return Listing(root=root, files=_sorted(_clip_names(root.url)), frames=frames)
+
+    passed, chunks, not_utf8 = PassedOver(), [], list[str]()
+    for paths in _walk_root(root, passed, enters):
+        if frames is not None:
+            paths = frames.replace_frames(paths)
+        not_utf8 += [path for path in paths if not is_utf8(path)]
+        chunks.append(pa.array([path for path in paths if is_utf8(path)], pa.string()))
+    files = _sorted(pa.chunked_array(chunks, pa.string()).combine_chunks())
+    if frames is not None:
+        files = frames.without_flow_folders(files)
+    return Listing(root=root, files=files, passed=passed, frames=frames, notes=tuple(_notes(root, passed, not_utf8)))
+
+
+def _sorted(paths: Any) -> pa.Array:
+    return paths.take(pc.sort_indices(paths))
+
+
+def _walk_root(root: MediaRoot, passed: PassedOver, enters: Callable[[str], bool] | None) -> Iterable[list[str]]:
+    """Return the paths of all files, in lists that each hold whole folders."""
+    store = Store(root.url)
+    # The first request needs fewer rights, but gcsfs answers it with False after a fault. The second one tells why.
+    if not (store.request("", lambda fs, path: fs.isdir(path)) or store.is_directory()):
+        raise root.not_found_error()
+    if store.is_local:
+        return walk(store.root, passed, follow_links=root.follow_links, enters=enters)
+    if enters is None or store.is_web:
+        return [store.find_files()]
+    return _walk_store(store, "", enters)
+
+
+def _walk_store(store: Store, folder: str, enters: Callable[[str], bool]) -> Iterator[list[str]]:
+    entries = {f"{folder}/{name}".lstrip("/"): kind for name, kind in store.entries(folder).items()}
+    yield [path for path, kind in entries.items() if kind != "directory"]
+    for path, kind in entries.items():
+        if kind == "directory" and enters(path):
+            yield from _walk_store(store, path, enters)
+
+
+def _clip_names(path: str) -> pa.Array:
+    """Return the names of the clips in a table of features, in the order in which they first appear."""
+    with open_table(path) as table:
+        key = find_table_columns(table.schema, what=path).key
+        names: Any = pa.chunked_array([to_text(batch[key]) for batch in table.read([key])], pa.string())
+    return names.unique().drop_null()
+
+
+def _notes(root: MediaRoot, passed: PassedOver, not_utf8: list[str]) -> Iterator[str]:
+    if links := sorted(passed.folder_links):
+        yield f"{len(links)} links to folders are not followed without --follow-links: {shorten(links)}"
+    if links := sorted(filter(is_media, passed.outside_links)):
+        yield f"{len(links)} links lead out of the video root, and need --follow-links: {shorten(links)}"
+    if folders := sorted(folder for folder in passed.unreadable if not re.search(HIDDEN, f"{folder}/")):
+        yield f"{len(folders)} folders are left out, because you may not read them: {shorten(folders)}"
+    if not_utf8:
+        names = [path.encode("utf-8", "surrogateescape").decode("utf-8", "replace") for path in sorted(not_utf8)]
+        yield (
+            f"{len(names)} files are left out, because their names are not UTF-8: {shorten(names)}; rename them, such "
+            f"as by convmv -r -f latin1 -t utf8 --notest {shlex.quote(root.url)}"
+        )
