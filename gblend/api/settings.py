@@ -7,7 +7,7 @@ A setting has the value of the last of these origins that gives it one:
                                 and whether all clips train
     3  the hardware             precision, micro-batches and BatchNorm, with ``gpus``
     4  work that has begun      what 1 to 3 gave when it began
-    5  the source run           architecture and windows, with ``init``; the pooling, with ``model.visual_weights``
+    5  the source run           architecture and windows, with ``init``; pooling and eps, with ``model.visual_weights``
     6  a custom recipe          if it is a run, without what 3 chooses
     7  the schedule
     8  the user                 flags, or changes of a configuration in Python
@@ -25,8 +25,9 @@ from typing import Any
 from gblend.api.begun_work import started_settings
 from gblend.api.gpus import gpu_settings
 from gblend.api.pretrained_dataset import check_features
-from gblend.api.source_settings import with_pooling_of_weights, with_source_run, with_stored_network, with_weight_files
+from gblend.api.source_settings import with_source_run, with_stored_network
 from gblend.api.training_clips import choose_training_clips, has_choice_of_clips
+from gblend.api.weight_settings import warn_of_other_windows, with_network_of_weights, with_weight_files
 from gblend.config import ComputeConfig, TrainConfig
 from gblend.config.compute_config import GPU_SETTINGS
 from gblend.config.model_config import AFTER_REGRESSION
@@ -38,6 +39,7 @@ from gblend.config.versions import BASE_RECIPE, changed_defaults
 from gblend.data.annotations import read_folds, with_annotations
 from gblend.errors import InputError
 from gblend.methods.own_settings import TRAIN_ON
+from gblend.networks.pretrained import trained_with
 from gblend.recipes import (
     RECIPES,
     ChangedRecipe,
@@ -108,7 +110,9 @@ def resolve_settings(
     traced = traced.reopen(name for name in of_run if traced.origin(name) is Origin.RECIPE)
     if stored and traced.origin("init") is not Origin.USER:
         traced = with_stored_network(traced)
-    traced = with_pooling_of_weights(traced, begun)
+    weights = traced.config.model.visual_weights
+    trained = trained_with(weights) if weights and not begun else None  # Finished work does not need the file.
+    traced = with_network_of_weights(traced, begun, trained)
     if traced.config.init:
         traced = with_source_run(traced, begun, info, data, out=out, has_folds=bool(fold_column))
     elif not begun or APPLIES_TO in begun:  # Work without this setting trains such encoders whole.
@@ -116,6 +120,8 @@ def resolve_settings(
     if begun:
         traced = _with_begun_work(traced, begun, compute, has_multi_label=has_multi_label)
     traced = _with_dataset(traced, info, data)
+    if trained is not None:
+        warn_of_other_windows(traced.config, trained, stored_fps=info.features.rgb.fps)
     with traced.explain_errors():
         methods = tuple(choose_methods(traced.config, schedule))
         folds = _folds(data, info, traced.config, fold_column) if fold_column else ()

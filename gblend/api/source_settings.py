@@ -1,11 +1,10 @@
-"""The settings that a run inherits from its source run (``init``), or from its weight files."""
+"""The settings that a run inherits from its source run (``init``)."""
 
 import logging
-from dataclasses import replace
 from typing import Any
 
 from gblend.config import InputConfig, TrainConfig
-from gblend.config.model_config import FINE_TUNING, POOLING
+from gblend.config.model_config import EPS, POOLING
 from gblend.config.origins import Origin, TracedConfig
 from gblend.config.settings import flatten_settings, nest_settings, setting_of, with_defaults
 from gblend.config.versions import VERSION_KEY
@@ -14,7 +13,6 @@ from gblend.data.embedding_source import read_embedding_sources
 from gblend.errors import InputError
 from gblend.methods import find_method
 from gblend.methods.own_settings import TRAIN_ON
-from gblend.networks.pretrained import trained_pooling
 from gblend.recipes import features
 from gblend.results.run_notes import require_useful
 from gblend.runs.dataset_location import is_copy_of_dataset
@@ -132,35 +130,5 @@ def _loaded_columns(
 def with_stored_network(traced: TracedConfig) -> TracedConfig:
     """Keep a ``config.json``'s model settings over its source run's, even where they equal the built-in recipe's."""
     names = [*INHERITED, *HOLDOUT_SETTINGS] if traced.config.init else []
-    names += [POOLING] if traced.origin("model.visual_weights") is Origin.RECIPE else []
+    names += [POOLING, EPS] if traced.origin("model.visual_weights") is Origin.RECIPE else []
     return traced.fill({name: setting_of(traced.config, name) for name in names}, Origin.RECIPE)
-
-
-def with_pooling_of_weights(traced: TracedConfig, begun: dict[str, Any]) -> TracedConfig:
-    """Fill in the pooling that ``model.visual_weights`` were trained with."""
-    model = traced.config.model
-    if model.visual_weights is None or not traced.is_open(POOLING):
-        return traced
-    usual = replace(model, visual_pooling="auto")
-    if begun:
-        return traced.fill({POOLING: begun.get(POOLING, usual.visual_pooling)}, Origin.BEGUN)
-    pooling = trained_pooling(model.visual_weights) or usual.stem_pooling
-    if pooling != model.stem_pooling and trained_pooling(model.visual_weights):
-        logger.info(f"--model.visual-pooling is {pooling}, as in the run of {model.visual_weights}")
-    elif pooling != model.stem_pooling:
-        logger.warning(
-            f"note: {model.visual_weights} has no config.json beside it that tells its pooling, so it gets that of "
-            f"torchvision's models, {pooling}; if it was trained with pooling, add --model.visual-pooling max"
-        )
-    return traced.fill({POOLING: "auto" if pooling == usual.stem_pooling else pooling}, Origin.WEIGHTS)
-
-
-def with_weight_files(traced: TracedConfig) -> TracedConfig:
-    """Apply a fine-tuning flag to the encoders with weight files, even if the flag repeats its default."""
-    model = traced.config.model
-    if model.encoders.applies_to == "loaded" and not model.weight_files():
-        raise InputError(f"{APPLIES_TO} loaded needs --init or a file of weights; leave it out").about(APPLIES_TO)
-    is_asked = any(traced.origin(f"model.encoders.{name}") is Origin.USER for name in FINE_TUNING)
-    if is_asked and model.weight_files() and not model.encoders.pretrained():
-        return traced.fill({APPLIES_TO: "loaded"}, Origin.USER)
-    return traced

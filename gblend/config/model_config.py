@@ -33,7 +33,13 @@ Trained = Literal["none", "norms", "last-blocks", "all"]
 """The layers of a pre-trained model that are trained."""
 
 POOLING = "model.visual_pooling"
-"""Name of the pooling setting. Pooling has no parameters, so only the run of a weight file knows its value."""
+"""Name of the pooling setting. Pooling has no parameters, so no shape shows which one some weights need."""
+
+EPS = "model.visual_batch_norm_eps"
+"""Name of the setting for the eps of BatchNorm, which no state dict contains either."""
+
+DEFAULT_EPS = 1e-5
+"""PyTorch's eps of BatchNorm. The encoder of log-mel always has it, as torchvision's image models do."""
 
 AFTER_REGRESSION: dict[str, Any] = {"last_blocks": 2, "learning_rate_factor": 1.0}
 """How the recipe ``pretrained`` trains its encoders. A configuration accepts these values with any ``trained``, and
@@ -165,8 +171,12 @@ class ModelConfig:
     visual_pooling: Literal["auto", "max", "none"] = field(default="auto", metadata=roles(Role.LATER))
     """Max pooling after the stem, which halves height and width and saves up to three quarters of the cost.
     ``auto`` is ``max`` for ``ip_csn``, ``ir_csn`` and ``r2d``, and ``none`` for the others."""
+    visual_batch_norm_eps: float | None = field(default=None, metadata=roles(Role.LATER))
+    """The eps of BatchNorm in the encoders of frames and flow. None is 1e-5.
+    Unless you set it, a new run takes that of ``visual_weights``: 1e-3 for VMZ's models and MMAction2's CSNs."""
     visual_weights: str | None = field(default=None, metadata=roles(Role.WEIGHTS))
-    """Pre-trained weights of the encoders of frames and flow: a run, or a state dict with torchvision's names."""
+    """Pre-trained weights of the encoders of frames and flow.
+    A run, or a checkpoint of torchvision, VMZ's PyTorch port, MMAction2 or PyTorchVideo."""
     r2plus1d_middle: Literal["convolution", "block"] = "convolution"
     """Number of inner channels in the second (2+1)D convolution of a basic block.
     ``convolution`` computes it for that convolution, as published.
@@ -252,6 +262,7 @@ class ModelConfig:
                     f"stage has; keep one of them and reset the other (--model.{kind}-depth None, or "
                     f"--model.{kind}-layers with nothing after it)"
                 )
+        require(0.0 < self.visual_eps < math.inf, EPS, "positive, or None", self.visual_batch_norm_eps)
         require(0.0 <= self.fused_dropout < 1.0, "model.fused_dropout", "in [0, 1)", self.fused_dropout)
         require(self.fused_layers >= 0, "model.fused_layers", "at least 0", self.fused_layers)
         is_dropout = len(self.tensor_dropout) == 2 and all(0.0 <= rate < 1.0 for rate in self.tensor_dropout)
@@ -307,6 +318,11 @@ class ModelConfig:
         if self.visual_pooling != "auto":
             return self.visual_pooling
         return "max" if self.visual_block in ("ip_csn", "ir_csn", "r2d") else "none"
+
+    @property
+    def visual_eps(self) -> float:
+        """The eps of BatchNorm in the encoders of frames and flow."""
+        return DEFAULT_EPS if self.visual_batch_norm_eps is None else self.visual_batch_norm_eps
 
     @property
     def visual_kind(self) -> Residual:

@@ -13,7 +13,7 @@ from gblend.config import ModelConfig
 from gblend.config.custom_code import import_callable
 from gblend.errors import InputError
 from gblend.networks.backbones.encoder import PretrainedEncoder, make_pretrained_encoder
-from gblend.networks.pretrained import load_pretrained, warn_of_other_pooling
+from gblend.networks.pretrained import load_pretrained, warn_of_other_network
 from gblend.networks.resnet import Trunk
 from gblend.networks.resnet2d import resnet2d
 from gblend.networks.resnet3d import resnet3d
@@ -87,9 +87,9 @@ def make_encoder(
     else:
         trunk, weights = resnet3d(config, in_channels=channels), config.visual_weights
     if weights is not None:
-        load_pretrained(trunk, weights, modality=modality)
-        if DIMS[modality] == 3:
-            warn_of_other_pooling(weights, config.stem_pooling)
+        trained = load_pretrained(trunk, weights, modality=modality)
+        if trained is not None and DIMS[modality] == 3:
+            warn_of_other_network(weights, trained, pooling=config.stem_pooling, eps=config.visual_eps)
     return trunk
 
 

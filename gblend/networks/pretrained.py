@@ -1,20 +1,16 @@
-"""Pre-trained weights for trunks: state dicts with the parameter names of torchvision's residual networks.
+"""Pre-trained weights for trunks: a run, or a checkpoint of torchvision, VMZ's PyTorch port, MMAction2 or PyTorchVideo.
 
-With weights of the corresponding torchvision model, a trunk gives the same output. This applies to r3d_18, mc3_18 and
-r2plus1d_18, and with the stem ``imagenet`` to resnet18 to resnet152. The authors' models, which others have converted
-to these names, can be loaded too. They were trained with a BatchNorm eps of 1e-3; ours is 1e-5. Classifiers (``fc``)
-are ignored. Any other name or shape that does not fit is an error. Only tensors are unpickled.
+With such weights, a trunk gives the features of the library's own network, if it also has that network's pooling and
+eps. Those are settings, which `gblend.api.weight_settings` fills in. The normalization of frames is loaded with the
+weights. Classifiers are ignored. Any other name or shape that does not fit is an error.
 
-The weights can also be a run, or its ``checkpoint.pt``. Then the trunk starts from the encoder of its modality.
+From a run, or its ``checkpoint.pt``, the trunk starts from the encoder of its modality.
 """
 
-import io
 import logging
 import posixpath
-import re
 from collections.abc import Mapping
 from functools import cache
-from typing import Literal
 
 import torch
 from torch import Tensor
@@ -22,7 +18,11 @@ from torch import Tensor
 from gblend.config import ModelConfig
 from gblend.errors import InputError, shorten
 from gblend.networks.resnet import Trunk
+from gblend.networks.resnet3d import RENORMALIZATION
+from gblend.networks.weight_files import WeightFile, parse_weight_file
+from gblend.networks.weight_layouts import FIRST_CONV, Normalization, TrainedWith, convert_layout
 from gblend.schemas.run import CHECKPOINT_FILE, CONFIG_FILE
+from gblend.storage.channel_statistics import RGB_MEAN, RGB_STD
 from gblend.storage.documents import read_object
 from gblend.storage.files import Store, delete, exists, read_bytes
 from gblend.storage.urls import WEB, hide_signature
@@ -30,39 +30,39 @@ from gblend.storage.web_cache import cached_download
 
 logger = logging.getLogger(__name__)
 
-CLASSIFIER = "fc."
-"""Prefix of the parameters that are ignored."""
-
-_RENAMING_RULES = (
-    (r"^conv1\.", "stem.0."),
-    (r"^bn1\.", "stem.1."),
-    (r"^layer(\d+)\.(\d+)\.downsample\.", r"layer\1.\2.shortcut."),
-    # Video models name convolution and norm "conv2.0" and "conv2.1", image models "conv2" and "bn2".
-    (r"^layer(\d+)\.(\d+)\.conv(\d)\.(?=\d)", r"layer\1.\2.convs.\3."),
-    (r"^layer(\d+)\.(\d+)\.conv(\d)\.", r"layer\1.\2.convs.\3.0."),
-    (r"^layer(\d+)\.(\d+)\.bn(\d)\.", r"layer\1.\2.convs.\3.1."),
-)
+FIRST_RENORMALIZATION = f"stem.0.{RENORMALIZATION}"
 
 
-def load_pretrained(trunk: Trunk, path: str, *, modality: str = "rgb") -> None:
-    """Load the weights of a trunk from a file.
+def load_pretrained(trunk: Trunk, path: str, *, modality: str = "rgb") -> TrainedWith | None:
+    """Load the weights of a trunk from a file, and return what `trained_with` returns.
 
     If the number of input channels differs, the weights of the first convolution are averaged over the file's channels,
     repeated, and scaled by old / new. So an input with equal channels gives the same output. ``path`` is a path, an
     fsspec URL, or an http(s) URL. Files from the web are downloaded once per machine, to torch.hub's cache.
     """
     path = hide_signature(path)
-    state = _read(path)
-    weights = _encoder_of_run(modality, state, path) or {
-        _trunk_name(name): value for name, value in state.items() if not name.startswith(CLASSIFIER)
-    }
+    file = _read(path)
+    if weights := _encoder_of_run(modality, file.state, path):
+        trained = _of_run(path)
+    else:
+        weights, trained = convert_layout(file, path=path)
     expected = trunk.state_dict()
+    renormalization = weights.pop(FIRST_RENORMALIZATION, None)
+    if trained is not None and trained.normalization is not None:
+        renormalization = _renormalization(trained.normalization)
     for name in weights.keys() & expected.keys():
         if weights[name].dim() == 4 and expected[name].dim() == 5 and expected[name].shape[2] == 1:
             weights[name] = weights[name].unsqueeze(2)  # The kernel of an image model, for ``r2d``.
-    first = "stem.0.weight"
-    if first in weights and first in expected:
-        weights[first] = adapt_channels(weights[first], expected[first].shape[1])
+    if FIRST_CONV in weights and FIRST_CONV in expected:
+        weights[FIRST_CONV] = adapt_channels(weights[FIRST_CONV], expected[FIRST_CONV].shape[1])
+    _require_fit(weights, expected, path)
+    if renormalization is not None and modality == "rgb":
+        weights[FIRST_RENORMALIZATION] = renormalization
+    trunk.load_state_dict({**expected, **weights})
+    return trained
+
+
+def _require_fit(weights: Mapping[str, Tensor], expected: Mapping[str, Tensor], path: str) -> None:
     # Old files lack this counter. Only a BatchNorm without momentum needs it, and ours has one.
     missing = [name for name in expected if name not in weights and not name.endswith("num_batches_tracked")]
     unexpected = [name for name in weights if name not in expected]
@@ -77,32 +77,48 @@ def load_pretrained(trunk: Trunk, path: str, *, modality: str = "rgb") -> None:
         raise InputError(
             f"the weights in {path} are of another model ({description}); model.visual_block, r2plus1d_middle, "
             "visual_ or audio_ depth, layers and width, and audio_stem must be those it was trained with, which "
-            "--init takes from a run"
+            "--init takes from a run; docs/encoders.md lists the public networks that gblend has"
         )
-    trunk.load_state_dict({**expected, **weights})
 
 
-def trained_pooling(path: str) -> Literal["max", "none"] | None:
-    """Return the pooling after the visual stem of a run, given its directory or ``checkpoint.pt``; otherwise None."""
-    path = hide_signature(path).rstrip("/")
+def _renormalization(theirs: Normalization) -> Tensor:
+    """Return the factors and offsets from (level - RGB_MEAN) / RGB_STD to (level - mean) / std, as (2, 3)."""
+    mean, std = torch.tensor(theirs.mean), torch.tensor(theirs.std)
+    return torch.stack([torch.tensor(RGB_STD) / std, (torch.tensor(RGB_MEAN) - mean) / std])
+
+
+def trained_with(path: str) -> TrainedWith | None:
+    """Return what the visual network of some weights had; None if neither a run nor the file's layout tells it."""
+    path = hide_signature(path)
+    return _of_run(path) or convert_layout(_read(path), path=path)[1]
+
+
+def _of_run(path: str) -> TrainedWith | None:
+    """Read the settings of a run, given its directory or ``checkpoint.pt``; otherwise return None."""
     if path.startswith(WEB):
         return None
+    path = path.rstrip("/")
     folder, name = posixpath.split(path)
     run = (folder or ".") if name == CHECKPOINT_FILE else path
     if not exists(f"{run}/{CONFIG_FILE}"):
         return None
-    model = read_object(f"{run}/{CONFIG_FILE}").get("model", {})
-    return ModelConfig(**{key: model[key] for key in ("visual_block", "visual_pooling") if key in model}).stem_pooling
+    stored = read_object(f"{run}/{CONFIG_FILE}").get("model", {})
+    names = ("visual_block", "visual_pooling", "visual_batch_norm_eps")
+    model = ModelConfig(**{name: stored[name] for name in names if name in stored})
+    return TrainedWith(source="its run", pooling=model.stem_pooling, eps=model.visual_eps)
 
 
 @cache  # A run makes its model several times.
-def warn_of_other_pooling(path: str, pooling: str) -> None:
-    """Warn if the weights of a run are loaded into a trunk with another pooling, which no shape would reveal."""
-    if (trained := trained_pooling(path)) not in (None, pooling):
-        logger.warning(
-            f"warning: {path} was trained with --model.visual-pooling {trained}, and this model has {pooling}; its "
-            "layers then see features of another scale"
-        )
+def warn_of_other_network(path: str, trained: TrainedWith, *, pooling: str, eps: float) -> None:
+    """Warn of the differences between a visual trunk and the network of its weights, which no shape would reveal."""
+    for flag, theirs, ours in (("pooling", trained.pooling, pooling), ("batch-norm-eps", trained.eps, eps)):
+        if theirs != ours:
+            logger.warning(
+                f"warning: {path} needs --model.visual-{flag} {theirs} to give the features of {trained.source}, and "
+                f"this model has {ours}"
+            )
+    for caveat in trained.caveats:
+        logger.warning(f"note: {path} {caveat}")
 
 
 def _encoder_of_run(modality: str, state: Mapping[str, Tensor], path: str) -> dict[str, Tensor]:
@@ -121,18 +137,6 @@ def _encoder_of_run(modality: str, state: Mapping[str, Tensor], path: str) -> di
     return {name.removeprefix(prefix): values for name, values in state.items() if name.startswith(prefix)}
 
 
-def _trunk_name(name: str) -> str:
-    """Convert the name of a parameter from torchvision's to ours.
-
-    >>> _trunk_name("layer2.0.conv1.0.3.weight"), _trunk_name("layer4.1.bn2.bias"), _trunk_name("bn1.weight")
-    ('stages.1.0.convs.0.0.3.weight', 'stages.3.1.convs.1.1.bias', 'stem.1.weight')
-    """
-    for pattern, replacement in _RENAMING_RULES:
-        name = re.sub(pattern, replacement, name)
-    name = re.sub(r"(?<=\.convs\.)\d+", lambda match: str(int(match[0]) - 1), name)
-    return re.sub(r"^layer(\d+)", lambda match: f"stages.{int(match[1]) - 1}", name)
-
-
 def adapt_channels(weight: Tensor, channels: int) -> Tensor:
     """Change (outputs, old channels, ...) to (outputs, new channels, ...). The sum over channels stays the same."""
     if weight.shape[1] == channels:
@@ -147,16 +151,12 @@ def readable_path(path: str) -> str:
     return f"{path.rstrip('/')}/{CHECKPOINT_FILE}" if Store(path).is_directory() else path
 
 
-def _read(path: str) -> Mapping[str, Tensor]:
+def _read(path: str) -> WeightFile:
     copy = readable_path(path)
     data = read_bytes(copy)
     try:
-        state = torch.load(io.BytesIO(data), map_location="cpu", weights_only=True)
-    except Exception as error:
+        return parse_weight_file(data, path=path)
+    except InputError:
         if path.startswith(WEB):  # It may be a login page, and the next download the right file.
             delete(copy)
-        reason = str(error).strip().partition("\n")[0]
-        raise InputError(f"{path} cannot be read as weights ({type(error).__name__}: {reason})") from error
-    if not isinstance(state, Mapping) or not all(isinstance(value, Tensor) for value in state.values()):
-        raise InputError(f"{path} holds no state dict: it must map names to tensors, got {type(state).__name__}")
-    return state
+        raise

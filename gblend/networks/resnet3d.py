@@ -19,13 +19,47 @@ both convolutions, as in the authors' code. For ir_csn, two depthwise convolutio
 the first of the two keeps its pointwise convolution.
 """
 
-from torch import nn
+from collections.abc import Mapping
+
+import torch
+from torch import Tensor, nn
 
 from gblend.config import ModelConfig
 from gblend.networks.resnet import EXPANSION, ResidualBlock, Trunk, initialise, stage_blocks
 
 Size = tuple[int, int, int]
 """(time, height, width)."""
+
+RENORMALIZATION = "renormalization"
+"""Name of the buffer that a `FirstConv` may have."""
+
+
+class FirstConv(nn.Conv3d):
+    """The first convolution of a trunk. It converts frames to the normalization that its weights were trained with.
+
+    The conversion is a buffer, so it goes wherever the weights go: into checkpoints, other runs and exported models.
+    It cannot be folded into the weights, because the zeros of the padding stand for the mean of their normalization.
+    """
+
+    renormalization: Tensor | None
+    """Factor and offset of each input channel, (2, channels). None unless a loaded state dict has it."""
+
+    def __init__(self, inputs: int, outputs: int, *, frames: int) -> None:
+        super().__init__(inputs, outputs, (frames, 7, 7), stride=(1, 2, 2), padding=(frames // 2, 3, 3), bias=False)
+        self.register_buffer(RENORMALIZATION, None)
+        self.register_load_state_dict_pre_hook(_expect_renormalization)
+
+    def forward(self, x: Tensor) -> Tensor:  # type: ignore[override]
+        """Map (batch, inputs, time, height, width) to (batch, outputs, ...), with half the height and width."""
+        if self.renormalization is not None:
+            factor, offset = self.renormalization.view(2, -1, 1, 1, 1)
+            x = x * factor + offset
+        return super().forward(x)
+
+
+def _expect_renormalization(conv: FirstConv, state: Mapping[str, Tensor], prefix: str, *_: object) -> None:
+    if conv.renormalization is None and prefix + RENORMALIZATION in state:
+        conv.renormalization = torch.empty(2, conv.in_channels, dtype=conv.weight.dtype, device=conv.weight.device)
 
 
 def resnet3d(config: ModelConfig, *, in_channels: int) -> Trunk:
@@ -54,6 +88,9 @@ def _trunk(config: ModelConfig, *, stem: nn.Module, stem_stride: Size, inputs: i
         pooled_cells=config.visual_grid**2,
     )
     initialise(trunk)
+    for module in trunk.modules():
+        if isinstance(module, nn.BatchNorm3d):
+            module.eps = config.visual_eps
     return trunk
 
 
@@ -89,10 +126,10 @@ def _stem(config: ModelConfig, in_channels: int) -> tuple[nn.Sequential, Size]:
     if config.visual_block == "r2plus1d":
         # The authors' code always uses 45 channels at width 64, not the matched width of 83.
         middle = max(1, round(45 * width / 64))
-        first = _conv(in_channels, middle, (1, 7, 7), (1, 2, 2))
+        first = FirstConv(in_channels, middle, frames=1)
         layers = [first, nn.BatchNorm3d(middle), nn.ReLU(inplace=True), _conv(middle, width, (3, 1, 1))]
     else:
-        layers = [_conv(in_channels, width, (1 if config.visual_block == "r2d" else 3, 7, 7), (1, 2, 2))]
+        layers = [FirstConv(in_channels, width, frames=1 if config.visual_block == "r2d" else 3)]
     layers += [nn.BatchNorm3d(width), nn.ReLU(inplace=True)]
     if config.stem_pooling == "max":
         return nn.Sequential(*layers, nn.MaxPool3d((1, 3, 3), (1, 2, 2), (0, 1, 1))), (1, 4, 4)

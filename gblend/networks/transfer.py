@@ -9,6 +9,7 @@ from torch import Tensor, nn
 from gblend.networks.average import BothLogits
 from gblend.networks.backbones.encoder import EXTRA_STATE
 from gblend.networks.model import AddedLogits, BlendModel
+from gblend.networks.resnet3d import RENORMALIZATION
 from gblend.schemas import Task
 from gblend.schemas.heads import FUSED
 
@@ -80,7 +81,8 @@ def _layers(module: nn.Module) -> dict[str, dict[str, Tensor]]:
 
 
 def _shapes(layer: Mapping[str, Tensor]) -> dict[str, torch.Size]:
-    return {name: values.shape for name, values in layer.items()}
+    # A new layer gets this buffer when it is loaded.
+    return {name: values.shape for name, values in layer.items() if not name.endswith(RENORMALIZATION)}
 
 
 def _copy_head(head: nn.Module, source: nn.Module, rows: Mapping[int, int]) -> bool:

@@ -120,6 +120,9 @@ def describe_start(start: Start, config: TrainConfig, inputs: RunDatasetInfo) ->
     trunks = {"rgb", "flow"}.intersection(taken).difference(encoders.paths())
     if trunks and (before := start.source.config.model.stem_pooling) != config.model.stem_pooling:
         parts.append(f"the network differs (--model.visual-pooling: {before} there, {config.model.stem_pooling} now)")
+    if trunks and (eps := start.source.config.model.visual_eps) != config.model.visual_eps:
+        change = f"{eps:g} there, {config.model.visual_eps:g} now"
+        parts.append(f"the network differs (--model.visual-batch-norm-eps: {change})")
     differences = [each for name in taken for each in feature_differences(name, start.source.inputs, inputs)]
     differences += start.source.inputs.other_tone_mapping(taken, inputs.features)
     parts += [f"features differ ({'; '.join(dict.fromkeys(differences))})"] * bool(differences)

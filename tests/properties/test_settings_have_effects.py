@@ -61,6 +61,7 @@ VALUES = {
     "model.visual_width": 3,
     "model.visual_grid": 2,
     "model.visual_pooling": "max",
+    "model.visual_batch_norm_eps": 0.1,
     "model.visual_weights": "ROOT/weights.pt",
     "model.audio_depth": 18,
     "model.audio_layers": (1, 2, 1),

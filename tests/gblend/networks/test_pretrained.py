@@ -205,7 +205,7 @@ def test_a_file_that_is_no_state_dict_is_refused(tmp_path):
 
 def test_code_in_a_file_is_not_run(tmp_path):
     torch.save(trained(resnet18), tmp_path / "weights.pt")  # a whole pickled module
-    with pytest.raises(ValueError, match="cannot be read as weights"):
+    with pytest.raises(ValueError, match="holds no state dict"):
         load_pretrained(image_trunk(3, 18), str(tmp_path / "weights.pt"))
 
 
