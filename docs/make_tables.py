@@ -16,6 +16,7 @@ from gblend.schemas.tables import (
     FRAME_FOLDER_COLUMNS,
     IDENTITY_COLUMNS,
     LEDGER_COLUMNS,
+    LENGTH_COLUMNS,
     LOGMEL_COLUMNS,
     PRESENCE_COLUMNS,
     REASONS,
@@ -68,7 +69,7 @@ def escape(text: str) -> str:
 
 TABLES = {
     "manifest": lambda: columns_table(IDENTITY_COLUMNS),
-    "frames": lambda: columns_table(FRAME_FOLDER_COLUMNS),
+    "frames": lambda: columns_table((*FRAME_FOLDER_COLUMNS, *LENGTH_COLUMNS)),
     "audio": lambda: columns_table(AUDIO_FILE_COLUMNS),
     "clips": lambda: columns_table(PRESENCE_COLUMNS),
     "rgb": lambda: feature_table(RGB_COLUMNS),

@@ -27,7 +27,7 @@ from gblend.pipelines.annotations.files import (
 from gblend.pipelines.annotations.frame_folders import explain_frames
 from gblend.pipelines.annotations.frame_rates import frame_rates
 from gblend.pipelines.annotations.labels import LABEL_SEPARATOR
-from gblend.pipelines.annotations.lengths import SourceLengths, length_notes
+from gblend.pipelines.annotations.lengths import SourceLengths, file_lengths_s, length_notes
 from gblend.pipelines.annotations.match_files import match_files, similar_files, stems
 from gblend.pipelines.annotations.notes import LeftOutNote
 from gblend.pipelines.annotations.source_names import copy_note, leak_notes
@@ -38,7 +38,7 @@ from gblend.pipelines.manifest_report import ManifestReport
 from gblend.pipelines.media.names import IMAGE_EXTENSIONS, is_table
 from gblend.pipelines.media.root import MediaRoot
 from gblend.pipelines.settings import TENSOR_EXTENSIONS
-from gblend.schemas.tables import AUDIO_REPLACES, AUDIO_URI, FRAME_RATE, SPLITS, manifest_schema, pc
+from gblend.schemas.tables import ANNOTATED_LENGTH, AUDIO_REPLACES, AUDIO_URI, FRAME_RATE, SPLITS, manifest_schema, pc
 from gblend.schemas.task import Task
 
 
@@ -188,6 +188,9 @@ def build_manifest(
         manifest = manifest.append_column(AUDIO_REPLACES, replaces)
     if rates.null_count < len(rates):
         manifest = manifest.append_column(FRAME_RATE, rates)
+    lengths_s = pa.array(file_lengths_s(annotations, kept), from_pandas=True)
+    if lengths_s.null_count < len(lengths_s):
+        manifest = manifest.append_column(ANNOTATED_LENGTH, lengths_s)
     source_notes = length_notes(annotations, kept, kept_uri, rates, lengths or SourceLengths())
     if annotations.sources or has_stems:  # A tree of folders has its own note.
         source_notes += _unread_frames(paths, missing, kept_uri)

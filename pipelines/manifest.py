@@ -17,9 +17,11 @@ from gblend.errors import InputError
 from gblend.pipelines.media.names import are_frame_folders, is_table
 from gblend.schemas.checks import require_columns
 from gblend.schemas.tables import (
+    ANNOTATED_LENGTH,
     AUDIO_URI,
     FRAME_RATE,
     FRAME_RATES_HZ,
+    LENGTH_COLUMNS,
     SOURCE_COLUMNS,
     SPLITS,
     arrow_fields,
@@ -92,6 +94,8 @@ class CheckedManifest:
     columns: pa.Table = dataclasses.field(default_factory=lambda: pa.table({}))
     """The user's own columns, such as folds, and `SOURCE_COLUMNS`. Preprocessing copies them into the dataset."""
     drawn: DrawnSplits = dataclasses.field(default_factory=DrawnSplits)
+    lengths_s: pa.ChunkedArray | None = None
+    """The column `ANNOTATED_LENGTH`, if the manifest has it."""
 
 
 def read_manifest(path: str, *, videos: str = "") -> CheckedManifest:
@@ -126,6 +130,10 @@ def check_manifest(table: pa.Table, *, what: str, are_paths: bool = True) -> Che
     for field in schema:  # The cast below refuses null cells too, but with an unclear message.
         if not field.nullable and table.column(field.name).null_count:
             raise InputError(f"{what}: column {field.name!r} has empty cells; every clip needs one")
+    lengths_s = None
+    if ANNOTATED_LENGTH in table.column_names:
+        require_columns(table.schema, pa.schema(arrow_fields(LENGTH_COLUMNS)), what=what, remedy="remove that column")
+        lengths_s = table[ANNOTATED_LENGTH]
     columns, drawn = own_columns(table, tasks), DrawnSplits.of(table.schema)
     table = table.select(schema.names).cast(pa.schema(list(schema), metadata=schema.metadata))
     if any(column.num_chunks != 1 for column in table.columns):
@@ -156,7 +164,7 @@ def check_manifest(table: pa.Table, *, what: str, are_paths: bool = True) -> Che
         _refuse_rows(table, of_file, what, f"has a {FRAME_RATE}; end the uri of a folder of frames with a slash")
     for task in tasks:
         _check_labels(table, task, what)
-    return CheckedManifest(table=table, tasks=tasks, columns=columns, drawn=drawn)
+    return CheckedManifest(table=table, tasks=tasks, columns=columns, drawn=drawn, lengths_s=lengths_s)
 
 
 def repeated_rows(values: Any) -> tuple[np.ndarray, np.ndarray]:

@@ -119,6 +119,17 @@ FRAME_FOLDER_COLUMNS = (
 SOURCE_COLUMNS = (AUDIO_FILE_COLUMNS, FRAME_FOLDER_COLUMNS)
 """The optional groups of columns that say how to decode a clip. A group counts for a row if its first cell is set."""
 
+ANNOTATED_LENGTH = "annotated.length_s"
+
+LENGTH_COLUMNS = (
+    Column(
+        name=ANNOTATED_LENGTH,
+        type=pa.float64(),
+        meaning="seconds that the annotations give for a clip that is a whole file; null if they give none",
+    ),
+)
+"""A further column of a manifest. Preprocessing compares it with the decoded lengths, and does not store it."""
+
 FRAME_RATES_HZ = (0.001, 100_000.0)
 """Lowest and highest frame rate of a folder of frames."""
 
@@ -312,7 +323,7 @@ def annotations_schema(tasks: tuple[Task, ...]) -> pa.Schema:
 
 def reserved_columns(tasks: tuple[Task, ...]) -> set[str]:
     """Return the names that the user's own columns cannot have."""
-    return {*annotations_schema(tasks).names, LEDGER_PREFIX + NOTES}
+    return {*annotations_schema(tasks).names, LEDGER_PREFIX + NOTES, ANNOTATED_LENGTH}
 
 
 def own_columns(table: pa.Table, tasks: tuple[Task, ...]) -> pa.Table:

@@ -21,6 +21,7 @@ from gblend.pipelines.manifest_report import ManifestReport, report_path, write_
 from gblend.pipelines.sources import SOURCES
 from gblend.schemas import SPLITS, Task, decode_tasks
 from gblend.schemas.checks import require, require_choices
+from gblend.schemas.tables import ANNOTATED_LENGTH
 from gblend.storage.files import write_bytes
 from gblend.storage.outputs import require_writable_file
 from gblend.storage.paths import PathLike, absolute, path_text, require_suffix
@@ -134,6 +135,8 @@ class Manifest(Tabular):
         for name in checked.columns.column_names:
             if name not in table.column_names:
                 table = table.append_column(name, checked.columns[name])
+        if checked.lengths_s is not None:
+            table = table.append_column(ANNOTATED_LENGTH, checked.lengths_s)
         manifest = cls(table, videos=videos)
         manifest.path = absolute(path)
         return manifest

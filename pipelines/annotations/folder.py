@@ -29,7 +29,7 @@ from gblend.pipelines.annotations.files import (
 from gblend.pipelines.annotations.frame_folders import ADD_RATE, explain_frames, lie_beside_flow
 from gblend.pipelines.annotations.match_files import parent_folders, stems
 from gblend.pipelines.annotations.notes import LeftOutNote, SplitNote
-from gblend.pipelines.annotations.source_names import are_frames, join_groups, source_names, unclear_name
+from gblend.pipelines.annotations.source_names import are_frames, find_views, join_groups, source_names, unclear_name
 from gblend.pipelines.annotations.splits import check_shares, draw_splits, splits_of_folders
 from gblend.pipelines.annotations.table import Annotations, clip_table, draw_validation
 from gblend.pipelines.annotations.text_files import counted
@@ -65,8 +65,9 @@ def from_folder(
     clips becomes val.
 
     ``groups`` says what clips of one group have in common: ``names`` as `source_names` reads them, ``folders``,
-    ``files`` (every file for itself), or a regular expression for a part of the path. ``copies`` are in the group of
-    the file that they are a copy of. Groups in ``known`` keep the split that an earlier draw gave them.
+    ``files`` (every file for itself), or a regular expression for a part of the path. With the first two, the views
+    of a video (`find_views`) are one group. ``copies`` are in the group of the file that they are a copy of. Groups in
+    ``known`` keep the split that an earlier draw gave them.
 
     Files of features are clips if there are no media files, and images if there is neither. Images that are the
     frames of videos are an error, unless ``groups`` is changed from ``names``. Files outside of a class folder get no
@@ -123,12 +124,22 @@ def from_folder(
     labels = [names[folder] for folder in label.to_pylist()]
     classes = sorted(set(labels))
     uris = files.to_pylist()
-    group = _groups(uris, label.to_pylist(), groups)
+    class_folders = label.to_pylist()
+    group = _groups(uris, class_folders, groups)
+    views = find_views(uris, class_folders) if groups in ("names", "folders") else {}
+    if views:
+        group_of = dict(zip(uris, group, strict=True))
+        group = [group_of[views.get(uri, uri)] for uri in uris]
+        view, video = next(iter(views.items()))
+        notes.append(
+            f"{len(views)} clips are other views of a video and in its group, such as {view} of {video}; to leave them "
+            "out, list the clips in a table"
+        )
     with_copies = join_groups(group, uris, copies or {})
     if _single_groups(labels, with_copies).keys() == _single_groups(labels, group).keys():
         group = with_copies  # Otherwise, a class has one video alone, and could not be split.
     if levels.split is None:
-        group, single = _split_up_single_groups(uris, labels, group)
+        group, single = _split_up_single_groups([views.get(uri, uri) for uri in uris], labels, group)
         drawn = draw_splits(labels, group, val=shares[0], test=shares[1], seed=seed, known=known)
         split = pa.array(drawn)
         notes += single or _group_notes(uris, group, groups)

@@ -1,7 +1,8 @@
 """Compare the lengths of videos with their annotated lengths.
 
 A video that was joined at another frame rate, or a folder of frames with a wrong frame rate, decodes without a fault
-and shows other moments than were annotated. Only its length reveals the mismatch.
+and shows other moments than were annotated. Only its length reveals the mismatch. So it is with whole videos that
+are taken for the clips in them. A manifest measures a sample of local files, and preprocessing compares every clip.
 """
 
 import math
@@ -33,16 +34,38 @@ class SourceLengths:
     """Returns the length that a file states. None: files are not opened."""
 
 
+def file_lengths_s(annotations: Annotations, rows: np.ndarray) -> np.ndarray:
+    """Return the annotated length of those ``rows`` that are whole files, and NaN for the others."""
+    table = annotations.table
+    is_whole_file = to_mask(pc.and_(pc.is_null(table["start_s"]), pc.is_null(table["end_s"])))
+    return np.where(is_whole_file, to_array(table["length_s"]).to_numpy(zero_copy_only=False), np.nan)[rows]
+
+
+def differ_in_length(found_s: np.ndarray, stated_s: np.ndarray, *, are_clips: bool) -> np.ndarray:
+    """Return a mask of the files whose length is not the annotated one. NaN is an unknown length.
+
+    Some clips end early, with the video that they were cut from. So shorter clips count only if most clips differ.
+
+    >>> differ_in_length(np.array([10.4, 6.0, 60.0, 10.0]), np.full(4, 10.0), are_clips=True).tolist()
+    [False, False, True, False]
+    """
+    differs = np.abs(found_s - stated_s) > np.maximum(TOLERANCE_S, TOLERANCE * stated_s)
+    compared = np.count_nonzero(~np.isnan(found_s - stated_s))
+    if are_clips and 2 * np.count_nonzero(differs) <= compared:
+        differs &= found_s > stated_s
+    return differs
+
+
 def length_notes(annotations: Annotations, rows: np.ndarray, uri: Any, rates: Any, lengths: SourceLengths) -> list[str]:
     """Return a note if the sources of ``rows`` differ from their annotated length."""
     table = annotations.table
     are_videos = "video_s" in table.column_names
-    stated_s = to_array(table["video_s" if are_videos else "length_s"]).take(rows).to_numpy(zero_copy_only=False)
-    is_stated = ~np.isnan(stated_s)
-    if not are_videos:  # The length of a span says nothing of its file.
-        is_stated &= to_mask(pc.and_(pc.is_null(table["start_s"]), pc.is_null(table["end_s"])))[rows]
+    if are_videos:
+        stated_s = to_array(table["video_s"]).take(rows).to_numpy(zero_copy_only=False)
+        is_stated = ~np.isnan(stated_s) & (pc.index_in(uri, uri).to_numpy() == np.arange(len(uri)))  # Each video once.
     else:
-        is_stated &= pc.index_in(uri, uri).to_numpy() == np.arange(len(uri))  # Each video once.
+        stated_s = file_lengths_s(annotations, rows)
+        is_stated = ~np.isnan(stated_s)
     is_folder = to_mask(pc.is_valid(rates))
     folders, files = np.flatnonzero(is_stated & is_folder), np.flatnonzero(is_stated & ~is_folder)
     counts = [lengths.frame_counts.get(path, math.nan) for path in uri.take(pa.array(folders)).to_pylist()]
@@ -52,9 +75,7 @@ def length_notes(annotations: Annotations, rows: np.ndarray, uri: Any, rates: An
         for at in files[:: math.ceil(len(files) / (MAX_VIDEOS if are_videos else MAX_CLIPS))].tolist():
             found_s[at] = lengths.measure_s(uri[at].as_py()) or np.nan
     compared = np.count_nonzero(~np.isnan(found_s))
-    differs = np.abs(found_s - stated_s) > np.maximum(TOLERANCE_S, TOLERANCE * stated_s)
-    if not are_videos and 2 * np.count_nonzero(differs) <= compared:
-        differs &= found_s > stated_s  # Some clips end early, with the video that they were cut from.
+    differs = differ_in_length(found_s, stated_s, are_clips=not are_videos)
     if not differs.any():
         return []
     at = int(np.flatnonzero(differs)[0])

@@ -2,6 +2,7 @@
 
 import logging
 import os
+import re
 import tempfile
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from concurrent.futures import ThreadPoolExecutor
@@ -41,8 +42,8 @@ COLD_CLASSES = ("GLACIER", "DEEP_ARCHIVE")
 MAX_LISTED_FOLDERS = 1000
 """For more folders, the whole root is listed, which takes fewer requests."""
 
-CHECKSUMS = ("ETag", "md5Hash")
-"""Keys of an fsspec listing with 128 bits that follow from the contents, in S3 and in Google Cloud."""
+MD5_ETAG = re.compile(r'"?[0-9a-f]{32}(-[0-9]+)?"?')
+"""Matches an ETag of S3 that follows from the contents. Other servers may put a time there."""
 
 LISTING_THREADS = 16
 
@@ -64,12 +65,18 @@ class ListedFile:
 
     @classmethod
     def of(cls, entry: Mapping[str, Any]) -> "ListedFile":
-        """Read an entry of a listing of fsspec."""
+        """Read an entry of a listing of fsspec.
+
+        >>> [ListedFile.of({"size": 5, "ETag": tag}).checksum for tag in ("0f" * 16, "1767225600")]
+        ['5 0f0f0f0f0f0f0f0f0f0f0f0f0f0f0f0f', '']
+        """
         stamp_name = next((name for name in STAMPS if entry.get(name)), "")
-        checksum = next((entry[name] for name in CHECKSUMS if entry.get(name)), "")
+        checksum = entry.get("md5Hash") or ""  # Google Cloud.
+        if MD5_ETAG.fullmatch(entry.get("ETag") or ""):
+            checksum = entry["ETag"]
         return cls(
             digest=Digest(store=stamp_name, size=entry["size"], value=str(entry.get(stamp_name, ""))),
-            checksum=checksum if entry["size"] else "",
+            checksum=f"{entry['size']} {checksum}" if checksum and entry["size"] else "",
             is_cold=entry.get("StorageClass") in COLD_CLASSES,
         )
 
@@ -79,10 +86,10 @@ class ListedFile:
         files = [file for _, file in frames]
         size = sum(file.digest.size or 0 for file in files)
         value = _hash(f"{number} {file.digest}" for number, file in frames)
-        checksums = [file.checksum for file in files]
+        has_checksums = size > 0 and all(file.checksum or not file.digest.size for file in files)
         return cls(
             digest=Digest(store=files[0].digest.store, size=size, value=value),
-            checksum=_hash(checksums) if any(checksums) else "",
+            checksum=_hash(file.checksum for file in files) if has_checksums else "",
             is_cold=any(file.is_cold for file in files),
         )
 

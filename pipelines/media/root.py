@@ -135,8 +135,10 @@ class MediaRoot:
 
     def find_copies(self, entries: Iterable["MediaEntry"]) -> dict[str, str]:
         """Map the path of each entry that is a copy of an earlier one to the first path with these contents."""
+        if self.is_table:
+            return {}
         by_uri = {entry.uri: entry for entry in islice(entries, MAX_ENTRIES + 1)}
-        if self.is_table or len(by_uri) > MAX_ENTRIES:
+        if len(by_uri) > MAX_ENTRIES:
             return {}
         store = Store(self.url)
         if store.is_local:

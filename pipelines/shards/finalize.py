@@ -17,6 +17,7 @@ from gblend.pipelines.decoding.clip_types import ClipFailure
 from gblend.pipelines.manifest import CheckedManifest
 from gblend.pipelines.media.root import MediaRoot
 from gblend.pipelines.settings import PreprocessSummary
+from gblend.pipelines.shards.clip_lengths import length_warning
 from gblend.pipelines.shards.dataset_index import index_of_shards
 from gblend.pipelines.shards.dataset_plan import DatasetPlan
 from gblend.pipelines.shards.finished_shards import FinishedShard, is_made_of
@@ -159,6 +160,8 @@ def finalize_dataset(dataset_plan: DatasetPlan, tally: Tally, *, wall_s: float) 
     _publish(dataset_plan, info, annotations=annotations, ledger=_to_parquet(ledger), index=index)
     if config.on_change == "redo":
         _remove_former_annotations(dataset_plan, info)
+    if features.modalities and (warning := length_warning(store, manifest, ledger)):
+        logger.warning(f"preprocess: warning: {warning}")
     return PreprocessSummary(
         out=config.out,
         ok=tally.status["ok"],

@@ -1,12 +1,16 @@
 """Folders of frames from the manifest to the dataset and to predictions."""
 
 import os
+import re
+import shutil
 from pathlib import Path
 
 import pyarrow.parquet as pq
 import pytest
 
 import gblend as gb
+from gblend.inference.sources import find_sources
+from gblend.pipelines.media.root import MediaRoot
 from gblend.recipes import small_cpu
 from gblend.schemas import RgbSpec
 from gblend.storage.files import Store
@@ -79,10 +83,12 @@ def test_a_table_gives_the_rate_in_a_column_or_by_the_flag(tmp_path):
         return gb.Manifest.from_table(rows, videos=tmp_path, **flags).table["frames.rate_hz"].to_pylist()
 
     assert rates("25", "30000/1001", "?") == [25.0, 30000 / 1001, None]
+    assert rates("29,97", "23,976") == [29.97, 23.976]
     assert rates("25", "", frame_rate=5) == [25.0, 5.0]
     for cells, flags, problem in (
         (("25", ""), {}, "a1/ is a folder of frames .* add --frame-rate"),
-        (("25", "0"), {}, "FPS of a1/ must be between"),
+        (("25", "0"), {}, "(line|row) [23]: FPS of a1/ must be between .* --bad-rows report"),
+        (("25", "1,000"), {}, "FPS of a1/ must be between"),
         (("25",), {"frame_rate": 5}, "--frame-rate 5 changes nothing"),
         (("",), {"frame_rate": float("nan")}, "must be between"),
     ):
@@ -90,6 +96,83 @@ def test_a_table_gives_the_rate_in_a_column_or_by_the_flag(tmp_path):
             rates(*cells, **flags)
     with pytest.raises(gb.InputError, match="folders of frames, such as a0/; add --frame-rate"):
         gb.Manifest.from_table([{"path": "a0", "label": "a", "split": "train"}], videos=tmp_path)
+
+
+def test_a_rate_is_read_like_the_times_of_its_table_and_a_bad_one_is_a_bad_row(tmp_path):
+    touch(tmp_path, "{v}/{n}.jpg")
+    table = tmp_path / "clips.csv"
+    table.write_text("path;label;fps;start;end;split\na0;a;23,976;0,25;0,5;train\na1;a;fast;0;0,5;train\n")
+    manifest = gb.Manifest.from_table(table, videos=tmp_path, bad_rows="report")
+    assert (first_row(manifest)["frames.rate_hz"], first_row(manifest)["start_s"]) == (23.976, 0.25)
+    report = manifest.report
+    assert (report.annotated, report.found, report.missing_clips, [row.line for row in report.bad]) == (2, 1, 0, [3])
+
+
+def groups_of(root, **options):
+    table = gb.Manifest.from_folder(root, frame_rate=8, **options).table
+    return dict(zip(table["uri"].to_pylist(), table["group"].to_pylist(), strict=True))
+
+
+@pytest.mark.parametrize("groups", ["names", "folders"])
+@pytest.mark.parametrize(
+    "views",
+    [
+        ("{c}/{v}/", "{c}/{v}/hands/"),
+        ("{c}/{v}/rgb/", "{c}/{v}/depth/", "{c}/{v}/skeleton/"),
+        ("{c}/train/{v}/", "{c}/train/{v}/faces/track1/", "{c}/train/{v}/faces/track2/"),
+        ("left{c}/rgb_frames/{v}/", "left{c}/depth/{v}/"),
+    ],
+)
+def test_the_views_of_a_video_are_one_group(views, groups, tmp_path):
+    touch(tmp_path, *(view + "{n}.jpg" for view in views))
+    group = groups_of(tmp_path, groups=groups)
+    of_videos = [{group[view.format(c=c, v=f"{c}{take}")] for view in views} for c in "ab" for take in range(3)]
+    assert [len(each) for each in of_videos] == [1] * 6
+    assert len(set(group.values())) == 6
+
+
+@pytest.mark.parametrize(
+    "patterns",
+    [
+        ["{c}/ann/{v}/{n}.jpg"],
+        ["{c}/{v}/{n}.jpg", "{c}/cover{n}.jpg"],
+        ["{c}/{v}/{n}.jpg", "{c}/images/{n}.jpg"],
+        ["{c}/train/{v}/{n}.jpg", "{c}/train/images/{n}.jpg"],
+        ["left/{v}/{n}.jpg", "right/{v}/{n}.jpg"],
+    ],
+)
+def test_other_folders_of_frames_stay_groups_of_their_own(patterns, tmp_path):
+    touch(tmp_path, *patterns)
+    group = groups_of(tmp_path)
+    assert list(group.values()) == list(group)
+
+
+@pytest.mark.parametrize(
+    ("folders", "clips"),
+    [
+        ({"": 12, "faces": 12}, ["v"]),
+        ({"": 1, "a": 12}, ["v/a/"]),
+        ({"": 2, "a": 12, "b": 12}, ["v/a/", "v/b/"]),
+        ({"": 3, "a": 40}, ["v/a/"]),
+    ],
+)
+def test_a_folder_to_predict_is_one_video_unless_its_own_images_are_few(folders, clips, tmp_path):
+    for name, count in folders.items():
+        write_frames(tmp_path / "v" / name, range(count))
+    sources, _ = find_sources(tmp_path / "v", MediaRoot(frame_rate_hz=4.0))
+    assert [source.name for source in sources] == [f"{tmp_path}/{name}" for name in clips]
+
+
+def test_copies_of_a_folder_are_one_group_whatever_their_frames_are_called(tmp_path):
+    for take in range(4):
+        write_frames(tmp_path / f"a/{take}", range(take, take + 6))
+    shutil.copytree(tmp_path / "a/0", tmp_path / "a/almost")
+    shutil.copy(tmp_path / "a/0/img_00002.png", tmp_path / "a/almost/img_00001.png")
+    write_frames(tmp_path / "a/renamed", range(6), "{}.png")
+    group = groups_of(tmp_path)
+    assert group["a/renamed/"] == group["a/0/"]
+    assert len(set(group.values())) == 5
+    assert notes_of(gb.Manifest.from_folder(tmp_path, frame_rate=8), "1 files are copies")
 
 
 def kinetics(root, **flags):
@@ -103,6 +186,27 @@ def test_kinetics_is_read_from_frames_whose_length_is_compared(tmp_path):
     assert notes_of(kinetics(tmp_path, frame_rate=1), "lasts 20.0 s, not 10.0 s")
     with pytest.raises(gb.InputError, match=r"folders of frames, .* add --frame-rate"):
         kinetics(tmp_path)
+
+
+@pytest.mark.parametrize(
+    ("lengths_s", "warning"),
+    [
+        ((10, 4, 10), None),
+        ((10, 30, 10), "1 of 3 stored clips have another length .* lasts 30.0 s, not 10.0 s; .* --files sources"),
+        ((4, 4, 10), "2 of 3 stored clips have another length"),
+    ],
+)
+def test_preprocess_counts_the_remote_files_whose_length_is_not_annotated(lengths_s, warning, tmp_path, caplog):
+    rows = ["label,youtube_id,time_start,time_end,split"]
+    for at, length_s in enumerate(lengths_s):
+        write_wav(tmp_path / f"v/madeUpClip{at}_000010_000020.wav", noise(length_s, seed=at))
+        rows.append(f"run,madeUpClip{at},10,20,train")
+    (tmp_path / "train.csv").write_text("\n".join(rows))
+    url = f"zip://::{shutil.make_archive(str(tmp_path / 'v'), 'zip', tmp_path / 'v')}"
+    gb.Manifest.from_dataset("kinetics", url, annotations=tmp_path / "train.csv", out=tmp_path / "clips.parquet")
+    manifest = gb.Manifest.load(tmp_path / "clips.parquet", videos=url)
+    gb.preprocess(manifest, out=tmp_path / "data", modalities=["logmel"], clips_per_shard=2)
+    assert re.search(warning, caplog.text) if warning else "another length" not in caplog.text
 
 
 @pytest.mark.parametrize(
@@ -140,6 +244,8 @@ def test_events_are_cut_from_frames(tmp_path):
     manifest = gb.Manifest.from_dataset("events", tmp_path / "v", annotations=tmp_path / "e.csv", frame_rate=2)
     assert {*manifest.table["uri"].to_pylist()} == {"day/match/"}
     assert 4 < max(manifest.table["end_s"].to_pylist()) <= 10
+    with pytest.raises(gb.InputError, match="--frame-rate"):
+        gb.Manifest.from_dataset("events", tmp_path / "v", annotations=tmp_path / "e.csv")
 
 
 def epic(root, video):
@@ -270,5 +376,9 @@ def test_a_folder_of_frames_is_predicted_however_it_is_named(root, tmp_path, one
         with pytest.raises(gb.JobError):  # Without the rate, only the audio files are clips.
             run.predict(root / "a")
         assert "add --frame-rate" in caplog.text
+        (tmp_path / "events.csv").write_text("file,start,end,label,split\nb/silent/,0,1,b,test\n")
+        write_frames(root / "b/silent", range(1, 21))
+        with pytest.raises(gb.InputError, match="folders of frames, such as b/silent/; add --frame-rate"):
+            run.evaluate_events(tmp_path / "events.csv", videos=root)
         with pytest.raises(gb.InputError, match="--frame-rate changes nothing"):
             run.predict(root / "a/take0.wav", frame_rate=10)
