@@ -13,7 +13,7 @@ import threading
 from collections import OrderedDict
 from collections.abc import Mapping
 from dataclasses import dataclass
-from typing import Any
+from typing import Any, TypeGuard
 
 import torch
 from torch import Tensor
@@ -92,7 +92,7 @@ def parse_weight_file(data: bytes, *, path: str) -> WeightFile:
     return WeightFile(state=dict(state), mmaction_config=config if isinstance(config, str) else "")
 
 
-def _is_state_dict(value: object) -> bool:
+def _is_state_dict(value: object) -> TypeGuard[Mapping[str, Tensor]]:
     if not isinstance(value, Mapping) or not value:
         return False
     return all(isinstance(name, str) and isinstance(values, Tensor) for name, values in value.items())

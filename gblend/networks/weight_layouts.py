@@ -15,7 +15,7 @@ All of them read RGB, and have the stride of a bottleneck in its second convolut
 import re
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, replace
-from typing import Any, Literal
+from typing import Any, Literal, TypeGuard
 
 from torch import Tensor
 
@@ -255,5 +255,5 @@ def _published_backbone(state: State) -> tuple[Mapping[str, Any], str]:
     return {"type": "ResNet3d"}, "so it is read as a ResNet3d with default arguments"
 
 
-def _is_per_channel(values: object) -> bool:
+def _is_per_channel(values: object) -> TypeGuard[tuple[float, ...]]:
     return isinstance(values, tuple) and len(values) == 3 and all(isinstance(each, int | float) for each in values)
