@@ -29,6 +29,7 @@ def auto(
     max_frames: int | None = None,
     measure_by: Literal["auto", "accuracy", "balanced-accuracy", "f1"] = "auto",
     device: Literal["auto", "cpu", "cuda"] = "auto",
+    accelerator_type: str | None = None,
     max_error_rate: float = 0.05,
     follow_links: bool = False,
     frame_rate: float | None = None,
@@ -55,6 +56,7 @@ def auto(
             value of the last command, or 32.
         measure_by: Metric, if clips have one label.
         device: Device of the encoders.
+        accelerator_type: Use only the GPUs of a cluster with this type, by Ray's name for it, such as A100.
         max_error_rate: The job stops if a larger fraction of the clips cannot be decoded.
         follow_links: Follow links that lead out of the folder, or of --videos.
         frame_rate: Frames per second of folders of numbered images. With it, each such folder is a video.
@@ -72,6 +74,7 @@ def auto(
         max_frames=max_frames,
         measure_by=measure_by,
         device=device,
+        accelerator_type=accelerator_type,
         max_error_rate=max_error_rate,
         follow_links=follow_links,
         frame_rate=frame_rate,

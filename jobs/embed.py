@@ -37,6 +37,7 @@ def embed(
     device: Device = "auto",
     on_change: Literal["refuse", "redo"] = "refuse",
     max_cpus: int | None = None,
+    accelerator_type: str | None = None,
 ) -> Result:
     """Run a frozen, pre-trained encoder over the stored frames, audio or text, and store its feature vectors there.
 
@@ -71,6 +72,7 @@ def embed(
         device: Device of the encoder. auto takes all GPUs of this machine, or of the Ray cluster in RAY_ADDRESS.
         on_change: What to do if the dataset has a modality of this name from another encoder.
         max_cpus: Most CPUs to take, of this machine or of a cluster. Default: all.
+        accelerator_type: Use only the GPUs of a cluster with this type, by Ray's name for it, such as A100.
     """
     if text:
         refuse_unused(embed, "with --text", fps=fps)
@@ -93,6 +95,7 @@ def embed(
         device=device,
         on_change=on_change,
         max_cpus=max_cpus,
+        accelerator_type=accelerator_type,
     )
     return Result(path=dataset.path, data=dataset.counts)
 

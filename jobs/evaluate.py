@@ -45,6 +45,7 @@ def evaluate(
     smooth: int | None = None,
     shortest: MinDurationFlag = None,
     out: str = "",
+    precision: Literal["fp32", "bf16"] = "fp32",
     gpus: int | None = None,
     workers: int = COMPUTE.world_size,
     gpus_per_worker: float = COMPUTE.gpus_per_worker,
@@ -87,6 +88,7 @@ def evaluate(
         smooth: For --events, the number of steps over which probabilities are averaged.
         shortest: For --events, the length in seconds below which an event is left out.
         out: JSON file to write. Default: RUN/evaluation/SPLIT-<clips>x<crops>.json, or SPLIT-over-time.json.
+        precision: bf16 is PyTorch's automatic mixed precision. --gpus does not choose it.
         gpus: Number of GPUs. It chooses the values of the next four flags, unless you set them.
         workers: Processes that share the clips.
         gpus_per_worker: GPUs per worker. 0 computes on the CPU.
@@ -130,6 +132,7 @@ def evaluate(
             min_duration_s=shortest,
             bad_rows=bad_rows,
             device="cuda" if gpus or gpus_per_worker else "cpu",
+            precision=precision,
             out=out,
         )
         echo(str(events))
@@ -164,7 +167,9 @@ def evaluate(
         refuse_unused(evaluate, "for a comparison", missing=missing, without=without, out=out, **of_files)
         if split == "train":
             raise InputError("--split train does not compare methods; use val or test, or name one run with --run")
-        comparison = gblend.load_comparison(run).evaluate(data, split=split, views=clips, crops=crops, compute=compute)
+        comparison = gblend.load_comparison(run).evaluate(
+            data, split=split, views=clips, crops=crops, compute=compute, precision=precision
+        )
         comparison.save(comparison.path)
         echo(f"\n{comparison.to_text(columns=terminal_columns())}")
         return Result(path=f"{comparison.path}/report.html", data=comparison.to_json())
@@ -177,6 +182,7 @@ def evaluate(
         without=without,
         out=out,
         compute=compute,
+        precision=precision,
         **of_files,
     )
     echo(str(evaluation))

@@ -48,6 +48,8 @@ def predict(
     frame_rate: float | None = None,
     out: str = "",
     device: Literal["cpu", "cuda"] = "cpu",
+    precision: Literal["fp32", "bf16"] = "fp32",
+    accelerator_type: str | None = None,
     raft_weights: str | None = None,
     follow_links: bool = False,
     max_error_rate: float | None = None,
@@ -87,7 +89,10 @@ def predict(
             each file: the most likely class, and the probability of every class. For a name that ends with .parquet, a
             directory of such tables, which a cluster writes in parallel, and which the same command continues. With
             --stride-s, a file of events.
-        device: Device of the model.
+        device: Device of the model. For a GPU, all cores of this machine or of the cluster decode.
+        precision: bf16 is PyTorch's automatic mixed precision. Encoders of embeddings keep that of `gblend embed`.
+        accelerator_type: With Parquet or --stride-s, use only the GPUs of a cluster with this type, by Ray's name for
+            it, such as A100.
         raft_weights: Path or URL of RAFT's weights, for a run on RAFT flow if this machine cannot download them.
         follow_links: Follow links that lead out of a folder in FILES.
         max_error_rate: With Parquet, the job fails if a larger share of the clips fails. Default: 0.05, or two clips.
@@ -106,12 +111,18 @@ def predict(
     require(top >= 1, "top", "at least 1", top)
     given = _with_standard_input(files) if "-" in files else files
     options: dict[str, Any] = {"device": device, "data": data, "limits": limits, "raft_weights": raft_weights}
+    options["precision"] = precision
     if every is not None or not _is_parquet(out):
         refuse_unused(predict, "without an --out that ends with .parquet", max_error_rate=max_error_rate)
     if every is not None or _is_parquet(out):
-        options["max_cpus"] = max_cpus
+        options |= {"max_cpus": max_cpus, "accelerator_type": accelerator_type}
     else:
-        refuse_unused(predict, "without --stride-s or an --out that ends with .parquet", max_cpus=max_cpus)
+        refuse_unused(
+            predict,
+            "without --stride-s or an --out that ends with .parquet",
+            max_cpus=max_cpus,
+            accelerator_type=accelerator_type,
+        )
     if every is None:
         _require_flags_for_files(page=page, format=format, out=out)
         refuse_unused(predict, "without --stride-s", threshold=threshold, smooth=smooth, shortest=shortest)

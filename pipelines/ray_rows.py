@@ -40,7 +40,7 @@ from gblend.process.logs import PROGRESS
 from gblend.process.machine_limits import GPU_LABEL, can_add_nodes, read_node_limits, within_cpu_limit
 from gblend.process.node_check import MISMATCH, mismatch_text, node_name
 from gblend.process.reservation import own_reservation
-from gblend.ray_internals.data import request_cpu_nodes, reserve_nothing
+from gblend.ray_internals.data import concurrency_options, request_cpu_nodes, reserve_nothing
 from gblend.storage.files import writing_as
 from gblend.storage.outputs import new_owner, revoke
 
@@ -167,6 +167,16 @@ def actor_pool(places: int, *, most: int) -> ActorPoolStrategy:
     return ActorPoolStrategy(min_size=1, initial_size=initial, max_size=max(1, most), max_tasks_in_flight_per_actor=2)
 
 
+def concurrent_actors(places: int, *, most: int, calls: int) -> dict[str, Any]:
+    """Return the options of a step for an `actor_pool` whose actors take several calls at a time.
+
+    It keeps its first actors. Ray Data would end those that have half of their calls free, even with a busy GPU.
+    """
+    usual, (of_pool, of_step) = actor_pool(places, most=most), concurrency_options(calls)
+    sizes: dict[str, Any] = {"min_size": usual.initial_size, "max_size": usual.max_size}
+    return {"compute": ActorPoolStrategy(**sizes, max_tasks_in_flight_per_actor=2 * calls, **of_pool), **of_step}
+
+
 class _Unused:
     """An actor that is killed before it starts."""
 
@@ -191,10 +201,13 @@ def _skip_restart_warning() -> None:
     ray.kill(handle)
 
 
-def make_rows(rows: Iterable[dict[str, Any]], *, label_selector: dict[str, str] | None = None) -> ray.data.Dataset:
+def make_rows(
+    rows: Iterable[dict[str, Any]], *, label_selector: dict[str, str] | None = None, limits_memory: bool = False
+) -> ray.data.Dataset:
     """Return a Ray dataset with a block for each row, so that each row becomes a task.
 
     Tasks start in this order. ``label_selector`` is for a dataset without steps on GPUs; give it to each step, too.
+    ``limits_memory`` is for steps with large results, which must pause while the next step is behind.
     """
     items = list(rows)
     dataset = ray.data.from_items(items, override_num_blocks=max(1, len(items)))
@@ -202,8 +215,9 @@ def make_rows(rows: Iterable[dict[str, Any]], *, label_selector: dict[str, str] 
     context.enable_progress_bars = context.print_on_execution_start = False
     context.execution_no_progress_timeout_s = -1  # A row may take an hour. What hangs is ended clip by clip.
     context.memory_usage_poll_interval_s = None
-    # It would limit the tasks to the CPUs that are there, or to a share of them if another job uses Ray Data.
-    reserve_nothing(context)
+    if not limits_memory:
+        # It would limit the tasks to the CPUs that are there, or to a share of them if another job uses Ray Data.
+        reserve_nothing(context)
     if label_selector:
         request_cpu_nodes(context, label_selector)
     return dataset

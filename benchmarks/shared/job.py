@@ -30,6 +30,16 @@ def environment(address: str | None = None, *, root: str = ROOT) -> dict[str, st
     return variables if address is None else {**variables, **TOKEN, **NO_USAGE_STATS, "RAY_ADDRESS": address}
 
 
+def extract_release(release: str, commit: str, folder: Path) -> str:
+    """Take the source of a release from the history of this clone, and return the root of that checkout."""
+    folder.mkdir()
+    archive = subprocess.run(["git", "archive", commit], cwd=ROOT, capture_output=True, check=False)
+    if archive.returncode:
+        sys.exit(f"this clone lacks release {release} (commit {commit}); run `git fetch --unshallow`")
+    subprocess.run(["tar", "-x", "-C", str(folder)], input=archive.stdout, check=True)
+    return str(folder)
+
+
 def make_manifest(names: Sequence[str], *, videos: Path, out: Path) -> Path:
     """Write a manifest with one clip and group per file, all in the train split, and return its path ``out``."""
     annotations = out.with_suffix(".csv")

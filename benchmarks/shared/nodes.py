@@ -2,26 +2,27 @@
 
     python -m benchmarks.nodes COUNT
 
-The script prints the address of the cluster. Every line of its standard input adds a node, and the end of the input
-stops the cluster. `simulated_nodes` does the same for a block of Python code.
+The script prints the address of the cluster. Every line of its standard input adds a node, with Ray's options for it if
+the line is a JSON object. The end of the input stops the cluster. `simulated_nodes` does the same for Python code.
 
 The driver of a job runs on the head node. Tests never kill this node, because that would be the same as killing the
-driver. Every node has one CPU and so works on one shard at a time.
+driver. By default, every node has one CPU and so works on one shard at a time.
 """
 
 import argparse
+import json
 import os
+import select
 import shutil
 import signal
 import subprocess
 import sys
 import tempfile
-import time
 from collections.abc import Iterator
 from contextlib import contextmanager, suppress
 from dataclasses import dataclass
 from pathlib import Path
-from typing import IO
+from typing import IO, Any
 
 from benchmarks.shared.job import ROOT, TOKEN, environment
 from benchmarks.shared.processes import Process, descendants, read_process
@@ -46,6 +47,8 @@ class Nodes:
     """Process id of this script, the ancestor of all nodes."""
     commands: IO[str]
     """Standard input of this script."""
+    replies: IO[str]
+    """Its standard output, which gets a line when a node has joined."""
 
     def raylets(self) -> list[Process]:
         """Return the raylet of every running node, the head node first."""
@@ -62,19 +65,23 @@ class Nodes:
 
     def grow(self, count: int) -> None:
         """Add nodes until ``count`` of them run."""
-        while (alive := len(self.raylets())) < count:
-            self.commands.write("add\n")
-            self.commands.flush()
-            deadline_s = time.monotonic() + NODE_START_S
-            while len(self.raylets()) == alive:
-                if time.monotonic() > deadline_s:
-                    raise RuntimeError(f"a simulated node did not start within {NODE_START_S:g} s")
-                time.sleep(0.1)
-            time.sleep(1.0)  # The process of a raylet exists before its node has joined the cluster.
+        while len(self.raylets()) < count:
+            self.add()
+
+    def add(self, **options: Any) -> Process:
+        """Add a node with options of Ray such as ``num_gpus``, and return its raylet."""
+        before = {raylet.pid for raylet in self.raylets()}
+        self.commands.write(f"{json.dumps(options)}\n")
+        self.commands.flush()
+        if not select.select([self.replies], [], [], NODE_START_S)[0] or not self.replies.readline():
+            raise RuntimeError(f"a simulated node did not start within {NODE_START_S:g} s")
+        return next(raylet for raylet in self.raylets() if raylet.pid not in before)
 
 
 @contextmanager
-def simulated_nodes(count: int, *, temporary: Path | None = None, root: str = ROOT) -> Iterator[Nodes]:
+def simulated_nodes(
+    count: int, *, temporary: Path | None = None, root: str = ROOT, head_cpus: int = 1
+) -> Iterator[Nodes]:
     """Run a cluster of ``count`` nodes during a ``with`` block.
 
     ``temporary`` is TMPDIR of its workers, and ``root`` the checkout whose code they run.
@@ -82,8 +89,9 @@ def simulated_nodes(count: int, *, temporary: Path | None = None, root: str = RO
     # The path is short, because it is a part of the paths of Ray's sockets, whose length is limited. Every cluster has
     # its own directory, because Ray stores the address of the newest cluster there.
     scratch = tempfile.mkdtemp(prefix="gbn-", dir="/tmp")
+    options = [] if head_cpus == 1 else ["--head-cpus", str(head_cpus)]  # An older checkout lacks the flag.
     process = subprocess.Popen(
-        [sys.executable, "-m", "benchmarks.shared.nodes", str(count)],
+        [sys.executable, "-m", "benchmarks.shared.nodes", str(count), *options],
         env={
             **environment(root=root),
             **TOKEN,
@@ -105,7 +113,7 @@ def simulated_nodes(count: int, *, temporary: Path | None = None, root: str = RO
         if not address:
             raise RuntimeError(f"a cluster of {count} simulated nodes did not start")
         assert process.stdin is not None
-        yield Nodes(address=address, cluster_pid=process.pid, commands=process.stdin)
+        yield Nodes(address=address, cluster_pid=process.pid, commands=process.stdin, replies=process.stdout)
     finally:
         assert process.stdin is not None
         process.stdin.close()
@@ -122,18 +130,21 @@ def simulated_nodes(count: int, *, temporary: Path | None = None, root: str = RO
 def main() -> None:
     parser = argparse.ArgumentParser(prog="python -m benchmarks.nodes", description=(__doc__ or "").partition("\n")[0])
     parser.add_argument("count", type=int, help="number of nodes")
-    count = parser.parse_args().count
+    parser.add_argument("--head-cpus", type=int, default=1)
+    args = parser.parse_args()
     from ray.cluster_utils import Cluster
 
-    settings = {"num_cpus": 1, "object_store_memory": OBJECT_STORE_BYTES, "include_dashboard": False}
+    settings = {"num_cpus": args.head_cpus, "object_store_memory": OBJECT_STORE_BYTES, "include_dashboard": False}
     with tempfile.TemporaryDirectory(dir=os.environ.get("RAY_TMPDIR")) as scratch:
         os.environ.update(offline_head_environment(scratch))
         cluster = Cluster(initialize_head=True, head_node_args=settings)
-        for _ in range(count - 1):
+        for _ in range(args.count - 1):
             cluster.add_node(num_cpus=1, object_store_memory=OBJECT_STORE_BYTES)
         print(cluster.address, flush=True)
-        for _ in sys.stdin:
-            cluster.add_node(num_cpus=1, object_store_memory=OBJECT_STORE_BYTES)
+        for line in sys.stdin:
+            options = json.loads(line) if line.startswith("{") else {}
+            cluster.add_node(**{"num_cpus": 1, "object_store_memory": OBJECT_STORE_BYTES, **options})
+            print("joined", flush=True)
         cluster.shutdown()
 
 

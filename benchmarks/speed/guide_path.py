@@ -29,7 +29,7 @@ from typing import Any
 import numpy as np
 import pyarrow as pa
 
-from benchmarks.shared.job import ROOT, environment, make_manifest, preprocess_command, tail
+from benchmarks.shared.job import ROOT, environment, extract_release, make_manifest, preprocess_command, tail
 from benchmarks.shared.object_store import object_store
 from benchmarks.shared.processes import run_measured
 from benchmarks.shared.table import table
@@ -55,16 +55,6 @@ class Row:
     min_speed: float | None = None
     """Lower limit for its speed over that of the first row of its group."""
     is_peer: bool = False
-
-
-def extract_release(folder: Path) -> str:
-    """Take the source of `RELEASE` from the history of this clone."""
-    folder.mkdir()
-    archive = subprocess.run(["git", "archive", RELEASE_COMMIT], cwd=ROOT, capture_output=True, check=False)
-    if archive.returncode:
-        sys.exit(f"this clone lacks release {RELEASE} (commit {RELEASE_COMMIT}); run `git fetch --unshallow`")
-    subprocess.run(["tar", "-x", "-C", str(folder)], input=archive.stdout, check=True)
-    return str(folder)
 
 
 def copy_videos(videos: Sequence[Path], work: Path) -> dict[int, Path]:
@@ -165,7 +155,7 @@ def measure(work: str, rows: Sequence[Row], seeds: Sequence[int]) -> tuple[list[
 
 def compare_guide_path(videos: Sequence[Path], work: Path, *, rounds: int) -> tuple[str, bool]:
     """Return the table, and whether all limits hold."""
-    former, manifests = extract_release(work / "release"), copy_videos(videos, work)
+    former, manifests = extract_release(RELEASE, RELEASE_COMMIT, work / "release"), copy_videos(videos, work)
     old, new = work / "bucket/old", work / "bucket/new"
     jobs = [
         Row(name=RELEASE, timer=partial(preprocess, former, manifests, old)),

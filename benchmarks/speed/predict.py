@@ -1,9 +1,13 @@
-"""Measures `Run.predict` beside a plain script with the same decoding and encoders (plain_predict.py).
+"""Measures `Run.predict` on a CPU beside a plain script, and with a stand-in for a GPU beside release 0.7.0.
 
-    python -m benchmarks.predict [--clips 24] [--rounds 5] [--check]        (about four minutes)
+    python -m benchmarks.predict [VIDEO...] [--only cpu|gpu|compression] [--clips 24] [--rounds 3] [--check]
 
-The model is that of `gblend auto`, and the videos have 10 s. Both programs take turns, and each figure is the median of
-the ratios within the rounds. CPU time includes that of the decoder processes.
+Each part takes up to three minutes. gpu_predict.py has the last two, which read the given videos, or else generated
+ones. The videos need audio.
+
+On the CPU, the model is that of `gblend auto`, the videos have 10 s, and the plain script has the same decoding and
+encoders (plain_predict.py). Both programs take turns, and each figure is the median of the ratios within the rounds.
+CPU time includes that of the decoder processes.
 """
 
 import argparse
@@ -22,10 +26,17 @@ import gblend as gb
 from benchmarks.shared.job import ROOT
 from benchmarks.shared.media import write_clips
 from benchmarks.shared.table import table
+from benchmarks.speed.gpu_predict import compression_effect, measure_gpu_path
 from benchmarks.speed.plain_predict import PlainModel
 from gblend.embedding.presets import FAST, FPS, stored_features
+from gblend.process.machine_limits import count_cores
 
 MAX_TIME_RATIO, MIN_SPEED_RATIO = 1.3, 0.9
+
+PARTS = ("cpu", "gpu", "compression")
+
+CLIPS_PER_CORE = 12
+"""With fewer, the stand-in for a GPU would mostly compute what was decoded before its start."""
 
 STARTS = (
     "import sys, gblend; gblend.load_run(sys.argv[2]).predict(sys.argv[1])",
@@ -65,32 +76,23 @@ def take_turns(
     return statistics.median(seconds[ours]), statistics.median(seconds[plain]), statistics.median(ratios)
 
 
-def main() -> int:
-    parser = argparse.ArgumentParser(description=(__doc__ or "").splitlines()[0])
-    parser.add_argument("--clips", type=int, default=24, help="videos in the folder, at least 12")
-    parser.add_argument("--rounds", type=int, default=5)
-    parser.add_argument("--check", action="store_true", help="exit with 1 if a ratio is outside its limit")
-    args = parser.parse_args()
-    with tempfile.TemporaryDirectory() as directory:
-        videos = Path(directory, "videos")
-        names = write_clips(videos, clips=args.clips, distinct=4, seconds=10.0)
-        run, plain, files = train_model(videos, names, Path(directory)), PlainModel(), [str(videos / n) for n in names]
-        run.predict(files[0])
-        plain.predict(files[0])
+def measure_cpu_path(work: Path, *, clips: int, rounds: int) -> bool:
+    """Print the first table, and return whether all ratios are within their limits."""
+    videos = work / "videos"
+    names = write_clips(videos, clips=clips, distinct=4, seconds=10.0)
+    run, plain, files = train_model(videos, names, work), PlainModel(), [str(videos / name) for name in names]
+    run.predict(files[0])
+    plain.predict(files[0])
 
-        def start(program: str) -> Callable[[], object]:
-            command = [sys.executable, "-c", program, files[0], run.path]
-            return lambda: subprocess.run(command, cwd=ROOT, check=True, capture_output=True)
+    def start(program: str) -> Callable[[], object]:
+        command = [sys.executable, "-c", program, files[0], run.path]
+        return lambda: subprocess.run(command, cwd=ROOT, check=True, capture_output=True)
 
-        wall = time.perf_counter
-        warm = take_turns(
-            lambda: run.predict(files[0]), lambda: plain.predict(files[0]), rounds=8 * args.rounds, clock=wall
-        )
-        cold = take_turns(*map(start, STARTS), rounds=args.rounds, clock=wall)
-        folder = take_turns(
-            lambda: run.predict(videos), lambda: [*map(plain.predict, files)], rounds=args.rounds, clock=cpu_s
-        )
-        run.close()
+    wall = time.perf_counter
+    warm = take_turns(lambda: run.predict(files[0]), lambda: plain.predict(files[0]), rounds=8 * rounds, clock=wall)
+    cold = take_turns(*map(start, STARTS), rounds=rounds, clock=wall)
+    folder = take_turns(lambda: run.predict(videos), lambda: [*map(plain.predict, files)], rounds=rounds, clock=cpu_s)
+    run.close()
     speed = (len(files) / folder[0], len(files) / folder[1], 1 / folder[2])
     rows = [
         ["warm call with one file, s", *warm, f"at most {MAX_TIME_RATIO}"],
@@ -98,7 +100,31 @@ def main() -> int:
         ["folder, clips per CPU second", *speed, f"at least {MIN_SPEED_RATIO}"],
     ]
     print(table(["what", "gblend", "plain script", "ratio", "limit"], rows))
-    return int(args.check and (max(warm[2], cold[2]) > MAX_TIME_RATIO or speed[2] < MIN_SPEED_RATIO))
+    return max(warm[2], cold[2]) <= MAX_TIME_RATIO and speed[2] >= MIN_SPEED_RATIO
+
+
+def main() -> int:
+    parser = argparse.ArgumentParser(description=(__doc__ or "").splitlines()[0])
+    parser.add_argument("videos", nargs="*", type=Path, help="videos with audio, best of 256p and 10 s")
+    parser.add_argument("--only", nargs="+", choices=PARTS, default=PARTS)
+    parser.add_argument("--clips", type=int, default=24, help="videos that are predicted, at least 12")
+    parser.add_argument("--rounds", type=int, default=3)
+    parser.add_argument("--check", action="store_true", help="exit with 1 if a figure is outside its limit")
+    args, passed = parser.parse_args(), []
+    with tempfile.TemporaryDirectory() as directory:
+        works = {name: Path(tempfile.mkdtemp(dir=directory)) for name in (*PARTS, "generated")}
+        if "cpu" in args.only:
+            passed.append(measure_cpu_path(works["cpu"], clips=args.clips, rounds=args.rounds))
+        videos = args.videos
+        if not videos and args.only != ["cpu"]:
+            folder = works["generated"]
+            videos = [folder / name for name in write_clips(folder, clips=4, distinct=4, seconds=10.0)]
+        if "gpu" in args.only:
+            clips = max(args.clips, CLIPS_PER_CORE * count_cores())
+            passed.append(measure_gpu_path(videos, works["gpu"], clips=clips, rounds=args.rounds))
+        if "compression" in args.only:
+            print(compression_effect(videos, works["compression"]))
+    return int(args.check and not all(passed))
 
 
 if __name__ == "__main__":

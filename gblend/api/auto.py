@@ -10,6 +10,7 @@ from typing import Any, Literal, get_args
 from gblend.api.auto_dataset import MAX_ERROR_RATE, embedded_dataset, list_clips, log_command, read_source
 from gblend.api.comparison import Comparison
 from gblend.api.dataset import Dataset, Device
+from gblend.api.gpus import require_gpu_type
 from gblend.api.run import Run, load_run, require_device
 from gblend.api.settings import resolve_config
 from gblend.api.training import fit, train_comparison
@@ -86,6 +87,7 @@ def auto(
     max_frames: int | None = None,
     measure_by: MeasureBy = "auto",
     device: Device = "auto",
+    accelerator_type: str | None = None,
     max_error_rate: float = MAX_ERROR_RATE,
     follow_links: bool = False,
     frame_rate: float | None = None,
@@ -110,6 +112,7 @@ def auto(
             value of the last call, or 32.
         measure_by: Metric, if clips have one label.
         device: Device of the encoders.
+        accelerator_type: Use only the GPUs of a cluster with this type, by Ray's name for it, such as ``A100``.
         max_error_rate: `JobError` is raised if a larger fraction of the clips cannot be decoded.
         follow_links: Follow links that lead out of the folder, or of ``videos``.
         frame_rate: Frames per second of folders of numbered images. With it, each such folder is a video.
@@ -129,6 +132,8 @@ def auto(
     if isinstance(source, Dataset) and frame_rate is not None:
         raise InputError("frame_rate is for folders of frames, and a Dataset is decoded already; leave it out")
     media = MediaRoot(url=path_text(videos or ""), follow_links=follow_links, frame_rate_hz=frame_rate)
+    if isinstance(source, Dataset) and accelerator_type is not None:
+        raise InputError("accelerator_type is for the encoders, and a Dataset has its features already; leave it out")
     chosen = choose_encoders(preset or "fast", visual=visual_encoder, audio=audio)
     started = started_settings(root, chosen, is_chosen=is_chosen)
     encoders = started.encoders
@@ -136,10 +141,13 @@ def auto(
         if usual_frames(name := encoders["visual"].encoder):
             raise InputError(f"{name} encodes videos, with a fixed number of frames; leave --max-frames out")
         encoders = with_options(encoders, "rgb", max_frames=max_frames)
+    require_gpu_type(accelerator_type, device=device, looks_at_nodes=True)
     if device == "cuda":
         require_device(device, may_be_remote=True)
     repeated = [] if measure_by == "auto" else ["--measure-by", measure_by]
     repeated += [] if max_error_rate == MAX_ERROR_RATE else ["--max-error-rate", f"{max_error_rate:g}"]
+    if accelerator_type is not None:
+        repeated += ["--accelerator-type", accelerator_type]
     if follow_links:
         repeated.append("--follow-links")
     if not images:
@@ -158,7 +166,15 @@ def auto(
             notes = check_corrections(root, source, manifest.table, lambda path: read(path)[0].table)
             fork_server()
             settings = update_settings(root, encoders=encoders, loops_audio=started.loops_audio)
-            dataset = embedded_dataset(manifest, media, settings, out=out, device=device, max_error_rate=max_error_rate)
+            dataset = embedded_dataset(
+                manifest,
+                media,
+                settings,
+                out=out,
+                device=device,
+                accelerator_type=accelerator_type,
+                max_error_rate=max_error_rate,
+            )
             update_settings(root, videos=media.url)
             used = {name: by for name, by in encoders.items() if name in dataset.modalities}
             notes += notes_on_files(manifest.report, manifest.tasks, data=dataset.path, videos=media.url)

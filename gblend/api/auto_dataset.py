@@ -122,7 +122,14 @@ def list_clips(source: Any, media: MediaRoot, *, groups: str, out: str) -> Manif
 
 
 def embedded_dataset(
-    manifest: Manifest, media: MediaRoot, settings: AutoSettings, *, out: str, device: Device, max_error_rate: float
+    manifest: Manifest,
+    media: MediaRoot,
+    settings: AutoSettings,
+    *,
+    out: str,
+    device: Device,
+    accelerator_type: str | None,
+    max_error_rate: float,
 ) -> Dataset:
     """Return the dataset with embeddings of the media that its clips have.
 
@@ -137,6 +144,8 @@ def embedded_dataset(
         preprocess, manifest, out=data, max_error_rate=max_error_rate, on_change="redo", follow_links=media.follow_links
     )
     if media.is_table or are_media(uris, TENSOR_EXTENSIONS).any():
+        if accelerator_type is not None:
+            raise InputError("--accelerator-type is for the encoders, and features need none; leave it out")
         log_command("preprocess", *places)  # Features need no encoder.
         return write()
     stored = features_to_store(uris, settings)
@@ -167,6 +176,8 @@ def embedded_dataset(
             logger.info(f"no clip has {by.reads}, so there is no modality {name}")
             continue
         flags = [*by.options.flags(), *([] if device == "auto" else ["--device", device])]
+        if accelerator_type is not None:
+            flags += ["--accelerator-type", accelerator_type]
         is_changed = name in sources and _is_outdated(sources[name], by)
         log_command("embed", "--data", data, "--name", name, "--encoder", by.encoder, *flags, *REDO * is_changed)
         is_complete = present.get(name) == present[by.reads]  # Added and replaced files have no embeddings yet.
@@ -174,7 +185,13 @@ def embedded_dataset(
             continue  # Loading the encoder would take longer than all else that a corrected label needs here.
         on_change = "redo" if is_changed else "refuse"
         embedded = dataset.embed(
-            by.encoder, name=name, fps=FPS, device=device, on_change=on_change, **asdict(by.options)
+            by.encoder,
+            name=name,
+            fps=FPS,
+            device=device,
+            accelerator_type=accelerator_type,
+            on_change=on_change,
+            **asdict(by.options),
         )
         present[name] = embedded.counts["present"]
     return dataset

@@ -25,6 +25,7 @@ from gblend.schemas.run import BEST_HEAD, FIGURE_FILE, MEAN, REPORT_FILE, STACK,
 from gblend.storage.documents import write_json, write_text
 from gblend.storage.outputs import require_writable_file
 from gblend.storage.paths import PathLike, absolute, require_suffix
+from gblend.training.mixed_precision import Precision, require_precision
 
 
 class Comparison(Tabular):
@@ -102,6 +103,7 @@ class Comparison(Tabular):
         views: int = 10,
         crops: Crops = "centre",
         compute: ComputeConfig | None = None,
+        precision: Precision = "fp32",
     ) -> "Comparison":
         """Evaluate every run as `Run.evaluate` does, and return the comparison by these scores.
 
@@ -113,11 +115,15 @@ class Comparison(Tabular):
             views: Windows per clip, spread evenly in time.
             crops: Crops per window: ``centre``, or ``three`` along the longer side of the frame.
             compute: Workers and their resources.
+            precision: Precision of the models.
         """
+        require_precision(precision)
         require_one_of("split", split, ("val", "test"))
         windows = Views(windows_in_time=views, crops=crops)
         runs = [read_run(run.directory) for run in self._result.runs]  # With the names and predictors of their own.
-        evaluate_runs(runs, data=absolute(data) if data else "", split=split, views=windows, compute=compute)
+        evaluate_runs(
+            runs, data=absolute(data) if data else "", split=split, views=windows, precision=precision, compute=compute
+        )
         result = compare_runs(self._result.runs)
         return Comparison(result, path=self.path, data=self._data, commands=self._commands, unfinished=self.unfinished)
 

@@ -136,6 +136,7 @@ class Dataset:
         device: Device = "auto",
         on_change: OnChange = "refuse",
         max_cpus: int | None = None,
+        accelerator_type: str | None = None,
     ) -> "Dataset":
         """Add the embeddings of a frozen, pre-trained encoder as a modality.
 
@@ -162,6 +163,7 @@ class Dataset:
             device: ``auto`` takes all GPUs of this machine or of the cluster.
             on_change: What to do if the dataset has a modality of this name from another encoder.
             max_cpus: Most CPUs to take, of this machine or of a cluster. Default: all.
+            accelerator_type: Use only the GPUs of a cluster with this type, by Ray's name for it, such as ``A100``.
         """
         from gblend.api.embedding import embed, name_encoder
         from gblend.embedding.embed_dataset import EmbedConfig
@@ -187,7 +189,7 @@ class Dataset:
             on_change=on_change,
         )
         with limit_cpus(max_cpus):
-            return Dataset(self.path, counts=embed(config, device))
+            return Dataset(self.path, counts=embed(config, device, accelerator_type))
 
     def extract(
         self,

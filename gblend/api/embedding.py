@@ -10,6 +10,7 @@ from typing import Any, Literal, TypeVar, get_args
 import torch
 
 import gblend
+from gblend.api.gpus import require_gpu_type
 from gblend.config.custom_code import name_of
 from gblend.data.clip_texts import have_texts_changed
 from gblend.data.embedding_source import read_embedding_sources
@@ -39,10 +40,14 @@ Device = Literal["auto", "cpu", "cuda"]
 Summary = TypeVar("Summary")
 
 
-def embed(config: EmbedConfig, device: Device) -> dict[str, Any]:
+def embed(config: EmbedConfig, device: Device, accelerator_type: str | None = None) -> dict[str, Any]:
     """Add a modality, and return its counts."""
     summary = on_devices(
-        embed_dataset, replace(config, encoder=with_absolute_folder(config.encoder)), device, title="embed"
+        embed_dataset,
+        replace(config, encoder=with_absolute_folder(config.encoder)),
+        device,
+        title="embed",
+        accelerator_type=accelerator_type,
     )
     logger.info(f"{summary.present} of {summary.clips} clips have {config.name}, {summary.channels} channels")
     logger.info(f"{summary.shards} shards ({summary.kept_shards} kept)")
@@ -89,10 +94,13 @@ def with_absolute_folder(model: str) -> str:
     return f"{library}:{absolute(path)}" if library in ("timm", "transformers") and os.path.isdir(path) else model
 
 
-def on_devices(work: Callable[..., Summary], config: Any, device: Device, *, title: str) -> Summary:
+def on_devices(
+    work: Callable[..., Summary], config: Any, device: Device, *, title: str, accelerator_type: str | None = None
+) -> Summary:
     """Embed or transcribe a dataset on this machine or, on the cluster or several GPUs, in workers of Ray."""
     require_one_of("device", device, get_args(Device))
     require_one_of("on_change", config.on_change, ("refuse", "redo"))
+    require_gpu_type(accelerator_type, device=device)
 
     def named(engine: str, embed_shards: EmbedShards) -> EmbedShards:
         def embed(shard_work: Any, shards: Sequence[str]) -> Any:
@@ -108,7 +116,9 @@ def on_devices(work: Callable[..., Summary], config: Any, device: Device, *, tit
             from gblend.workers.embed_workers import embed_on_cluster  # Only here, because Ray takes a second to load.
 
             with connect(uses_ray_data=True):
-                on_cluster = named("Ray Data", partial(embed_on_cluster, device=device))
+                on_cluster = named(
+                    "Ray Data", partial(embed_on_cluster, device=device, accelerator_type=accelerator_type)
+                )
                 return work(config, step=bar.step, embed_shards=on_cluster)
         if device == "cuda" and not torch.cuda.is_available():
             raise InputError("device cuda: there is no such GPU here; leave --device out")

@@ -32,6 +32,7 @@ from gblend.storage.documents import to_json, write_json
 from gblend.storage.files import Store
 from gblend.storage.outputs import choose_output, require_writable_file
 from gblend.storage.paths import absolute
+from gblend.training.mixed_precision import Precision
 from gblend.workers.evaluate_run import EvaluationTask, evaluate_split
 
 logger = logging.getLogger(__name__)
@@ -129,7 +130,13 @@ def evaluate_dataset(run: FinishedRun, task: EvaluationTask, compute: ComputeCon
 
 
 def evaluate_runs(
-    runs: Sequence[FinishedRun], *, data: str, split: str, views: Views, compute: ComputeConfig | None
+    runs: Sequence[FinishedRun],
+    *,
+    data: str,
+    split: str,
+    views: Views,
+    precision: Precision,
+    compute: ComputeConfig | None,
 ) -> None:
     """Evaluate runs on their own dataset, one after another, and then join the predictions for their ensembles."""
     paths = {run.directory: evaluation_path(run.directory, split, views) for run in runs}
@@ -147,7 +154,7 @@ def evaluate_runs(
             members = {name: paths[member] for name, member in ensembles[run.directory].items()}
             write_json(out, to_json(evaluate_ensemble(run, members, clips_out=clip_scores_path(out))))
         else:
-            task = EvaluationTask(run=run.directory, data=data, split=split, views=views)
+            task = EvaluationTask(run=run.directory, data=data, split=split, views=views, precision=precision)
             evaluate_dataset(run, task, compute, out=out)
 
 

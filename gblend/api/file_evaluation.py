@@ -154,7 +154,7 @@ def evaluate_files(
     errors = [_why_not_predicted(each) for each in predictions]
     leaks = file_leaks(trained.directory, _identify_clips(manifest, media, job))
     is_known = leaks.is_seen
-    notes = [trained.result.unfinished] if trained.result.unfinished else []
+    notes = [*filter(None, [trained.result.unfinished]), *trained.precision_notes]
 
     score = partial(model_scores, config=config, tasks=tasks)
     only_new = {key: replace(each, counted=each.counted & ~is_known) for key, each in unseen.outputs.items()}

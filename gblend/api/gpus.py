@@ -13,13 +13,17 @@ from gblend.config.compute_config import GPU_RESOURCES, GPU_SETTINGS
 from gblend.config.settings import Settings, to_flags
 from gblend.data.batches import batch_sizes
 from gblend.data.run_data import load_run_data
+from gblend.errors import InputError
 from gblend.methods import find_method
 from gblend.methods.own_settings import split_settings
 from gblend.networks.batch_norm import can_sync_batch_norm
+from gblend.process.machine_limits import can_add_nodes, is_on_cluster
 from gblend.runs.memory_count import count_memory, empty_inputs
 from gblend.runs.source_run import start_model
 from gblend.workers.gpu_choice import choose_resources, choose_settings
 from gblend.workers.gpu_nodes import find_gpus, gpu_nodes
+from gblend.workers.placement import require_accelerator
+from gblend.workers.session import connect
 
 logger = logging.getLogger(__name__)
 
@@ -51,6 +55,28 @@ def gpu_settings(
 def _own_memory_settings(method: str) -> Settings:
     own = split_settings(method)[1]
     return {name: value for name, value in own.items() if name.startswith(("model.", "batch_size", *GPU_SETTINGS))}
+
+
+def require_gpu_type(accelerator_type: str | None, *, device: str, looks_at_nodes: bool = False) -> None:
+    """Raise `InputError` unless a job that takes a ``device`` can use a type of GPU, if the user has named one.
+
+    The nodes are checked again when workers start. ``looks_at_nodes`` is for a job that has other work before that.
+    """
+    if accelerator_type is None:
+        return
+    compute = ComputeConfig(gpus_per_worker=1.0, accelerator_type=accelerator_type)
+    if device == "cpu":
+        raise InputError(
+            f"--accelerator-type {accelerator_type} selects GPUs, and the device is cpu; add --device cuda, or leave "
+            "it out"
+        )
+    if not is_on_cluster():
+        require_accelerator([], compute)
+    if looks_at_nodes and not can_add_nodes():
+        from gblend.workers.resources import cluster_nodes  # Only here, because Ray takes a second to load.
+
+        with connect(uses_ray_data=True):
+            require_accelerator(cluster_nodes(), compute)
 
 
 def with_gpu_resources(compute: ComputeConfig, config: TrainConfig | None = None) -> ComputeConfig:

@@ -10,6 +10,7 @@ from gblend.api.prediction_inputs import Inputs
 from gblend.api.predictions import PredictionFiles
 from gblend.data.choose_window import Views
 from gblend.errors import InputError
+from gblend.inference.batch_prediction import predict_on_gpu
 from gblend.inference.clip_prediction import required_modalities
 from gblend.inference.feature_prediction import predict_features
 from gblend.inference.file_prediction import predict_files, with_progress
@@ -33,13 +34,22 @@ def predict_inputs(inputs: Inputs, model: LoadedModel, job: DecodeJob, views: Vi
     _check_crops(inputs, model, views)
     if inputs.sources is None:
         predictions = predict_features(inputs.features, model)
+    elif model.device == "cuda" and inputs.total not in (None, 1):
+        predictions = predict_on_gpu(inputs.sources, model, job, views=views)
     else:
         predictions = predict_files(inputs.sources, model, job, views=views, looks_ahead=inputs.total is not None)
     return with_progress(predictions, model.trained.model.modalities, inputs.total)
 
 
 def write_predictions(
-    inputs: Inputs, model: LoadedModel, job: DecodeJob, views: Views, *, out: str, max_error_rate: float | None
+    inputs: Inputs,
+    model: LoadedModel,
+    job: DecodeJob,
+    views: Views,
+    *,
+    out: str,
+    max_error_rate: float | None,
+    accelerator_type: str | None = None,
 ) -> PredictionFiles:
     """Write the predictions to a directory. Only files go to a cluster; what is in memory is predicted here."""
     require(max_error_rate is None or 0 <= max_error_rate <= 1, "max_error_rate", "in [0, 1]", max_error_rate)
@@ -47,9 +57,14 @@ def write_predictions(
     total = len(sources) or inputs.total
     if not total:
         raise InputError("there is no clip to predict")
+    is_in_memory = inputs.sources is None or any(source.contents is not None for source in sources)
+    if is_in_memory and accelerator_type is not None:
+        raise InputError(
+            "--accelerator-type is for media files, and the driver predicts features and bytes; leave it out"
+        )
     with claim_output(out):
         directory = PredictionDirectory(out, model.trained, views, clips=total, max_error_rate=max_error_rate)
-        if inputs.sources is None or any(source.contents is not None for source in sources):
+        if is_in_memory:
             log_engine("predict", "this process")
             listed = inputs if inputs.sources is None else Inputs(sources=sources, total=total)
             failed = write_in_order(predict_inputs(listed, model, job, views), model.trained, directory)
@@ -61,7 +76,7 @@ def write_predictions(
             cluster = connect(uses_ray_data=True) if uses_ray else nullcontext()
             with cluster, progress("predict", "clips", total=total) as bar:
                 failed = write_parts(
-                    sources, writer, directory, step=bar.step, on_cluster=model.device if uses_ray else None
+                    sources, writer, directory, step=bar.step, on_cluster=uses_ray, accelerator_type=accelerator_type
                 )
     if failed:
         logger.warning(f"{failed.total()} of {total} clips failed ({reasons_text(failed)}); the column error has why")

@@ -11,6 +11,7 @@ import pyarrow as pa
 import torch
 
 from gblend.api.evaluation import Evaluation, are_labelled_files, device_for_files, evaluate_dataset
+from gblend.api.gpus import require_gpu_type
 from gblend.api.prediction_inputs import open_inputs
 from gblend.api.prediction_jobs import predict_inputs, write_predictions
 from gblend.api.predictions import PredictionFiles, Predictions
@@ -30,7 +31,7 @@ from gblend.process.machine_limits import is_on_cluster, limit_cpus
 from gblend.report.commands import use_command
 from gblend.results.run_notes import require_useful
 from gblend.runs.finished_runs import FinishedRun, read_run, require_unchanged
-from gblend.runs.trained_network import TrainedNetwork, load_trained
+from gblend.runs.trained_network import TrainedNetwork, in_precision, load_trained
 from gblend.schemas.checks import require, require_one_of
 from gblend.schemas.run import RESULT_FILE
 from gblend.search.trial_config import is_search
@@ -39,6 +40,7 @@ from gblend.storage.documents import to_json
 from gblend.storage.files import exists, write_bytes
 from gblend.storage.outputs import choose_output, require_writable_file
 from gblend.storage.paths import PathLike, absolute, path_text, require_suffix
+from gblend.training.mixed_precision import Precision, require_precision
 from gblend.workers.evaluate_run import EvaluationTask
 from gblend.workers.train_runs import result_text
 
@@ -71,7 +73,7 @@ class Run:
         self.seed = finished.result.seed
         """Its seed."""
         self._finished = finished
-        self._models: dict[tuple[str, str], LoadedModel] = {}
+        self._models: dict[tuple[str, str, str], LoadedModel] = {}
 
     @property
     def config(self) -> TrainConfig:
@@ -133,6 +135,7 @@ class Run:
         follow_links: bool = False,
         frame_rate: float | None = None,
         images: bool = True,
+        precision: Precision = "fp32",
     ) -> "Evaluation | gblend.api.file_evaluation.FileEvaluation":
         """Score every head and predictor on a split, averaged over several windows of each clip.
 
@@ -155,9 +158,11 @@ class Run:
             follow_links: For files, follow links that lead out of their root.
             frame_rate: For files, the frames per second of folders of frames, as for `gblend.auto`.
             images: For files, whether the report has frames and spectrograms.
+            precision: Precision of the model, as for `iter_predictions`.
         """
         require_suffix(os.fspath(out or ""), ".json", holds="JSON")
         require_one_of("missing", missing, ("auto", "drop", "zero"))
+        require_precision(precision)
         self._require_own_model()
         windows, out = Views(windows_in_time=views, crops=crops), absolute(out) if out else ""
         if are_labelled_files(data):
@@ -167,9 +172,9 @@ class Run:
             media = _media_root(videos, follow_links=follow_links, frame_rate=frame_rate)
             files = list_files(data, media, groups=groups, split=split)
             out = choose_output(out, default_path(self.path, data, files, split=split, views=windows))
-            model = LoadedModel(replace(self._read_model(""), predicts_alone=True), device=device)
+            model = LoadedModel(replace(self._read_model("", precision), predicts_alone=True), device=device)
             job = decode_job(model.trained, limits=LIMITS)
-            with closing(model.decoders):
+            with closing(model):
                 return evaluate_files(files, media, model, job, self.config, views=windows, out=out, images=images)
         if frame_rate is not None:
             raise InputError("--frame-rate needs a --data that names labelled folders of frames")
@@ -178,17 +183,25 @@ class Run:
                 "--videos, --groups, --follow-links and --no-images need a --data that names labelled files"
             )
         data, without = absolute(data) if data else "", (without,) if isinstance(without, str) else tuple(without)
-        task = EvaluationTask(run=self.path, data=data, split=split, views=windows, missing=missing, without=without)
+        task = EvaluationTask(
+            run=self.path, data=data, split=split, views=windows, missing=missing, without=without, precision=precision
+        )
         return evaluate_dataset(self._finished, task, compute, out=out)
 
-    def warm_up(self, *, device: Literal["cpu", "cuda"] = "cpu", raft_weights: PathLike | None = None) -> Self:
+    def warm_up(
+        self,
+        *,
+        device: Literal["cpu", "cuda"] = "cpu",
+        raft_weights: PathLike | None = None,
+        precision: Precision = "fp32",
+    ) -> Self:
         """Load the model, its encoders and a decoder now, and predict an example clip.
 
         Any failure is raised. A service calls this method before it reports that it is ready. The arguments are those
         of `iter_predictions`.
         """
         require_device(device, may_be_remote=False)
-        require_working(*self._load(device, None, LIMITS, raft_weights))
+        require_working(*self._load(device, precision, None, LIMITS, raft_weights))
         return self
 
     def predict(self, files: Any, **options: Any) -> Predictions:
@@ -211,6 +224,7 @@ class Run:
         raft_weights: PathLike | None = None,
         follow_links: bool = False,
         frame_rate: float | None = None,
+        precision: Precision = "fp32",
     ) -> Iterator[Prediction]:
         """Yield the prediction for each clip as soon as it is ready.
 
@@ -229,10 +243,12 @@ class Run:
             raft_weights: RAFT's weights, for a run on RAFT flow if this machine cannot download them.
             follow_links: Follow links that lead out of a folder.
             frame_rate: Frames per second of folders of numbered images. With it, each such folder is a video.
+            precision: ``bf16`` is PyTorch's automatic mixed precision. Encoders of embeddings keep the precision that
+                `Dataset.embed` had.
         """
         windows = Views(windows_in_time=views, crops=crops)
         require_device(device, may_be_remote=False)
-        model, job = self._load(device, data, limits, raft_weights)
+        model, job = self._load(device, precision, data, limits, raft_weights)
         media = _media_root(videos, follow_links=follow_links, frame_rate=frame_rate)
         inputs = open_inputs(files, model.trained, media, limits=limits)
         return predict_inputs(inputs, model, job, windows)
@@ -253,21 +269,32 @@ class Run:
         frame_rate: float | None = None,
         max_error_rate: float | None = None,
         max_cpus: int | None = None,
+        precision: Precision = "fp32",
+        accelerator_type: str | None = None,
     ) -> PredictionFiles:
         """Write a row for every clip into a directory of Parquet files: with Ray Data if a cluster is connected.
 
         A clip that fails has a row with the reason. `JobError` is raised if more than the fraction ``max_error_rate``
         fail: by default 0.05, or two clips. The same call predicts only clips that are new, changed or may succeed now.
-        The job uses at most ``max_cpus`` of this machine or the cluster. Other arguments are those of
-        `iter_predictions`.
+        The job uses at most ``max_cpus`` of this machine or the cluster, and with ``accelerator_type``, only its GPUs
+        of that type, such as ``A100``. Other arguments are those of `iter_predictions`.
         """
         windows = Views(windows_in_time=views, crops=crops)
+        require_gpu_type(accelerator_type, device=device)
         require_device(device, may_be_remote=True)
-        model, job = self._load(device, data, limits, raft_weights)
+        model, job = self._load(device, precision, data, limits, raft_weights)
         media = _media_root(videos, follow_links=follow_links, frame_rate=frame_rate)
         inputs = open_inputs(files, model.trained, media, limits=limits)
         with limit_cpus(max_cpus):
-            return write_predictions(inputs, model, job, windows, out=absolute(out), max_error_rate=max_error_rate)
+            return write_predictions(
+                inputs,
+                model,
+                job,
+                windows,
+                out=absolute(out),
+                max_error_rate=max_error_rate,
+                accelerator_type=accelerator_type,
+            )
 
     def detect_events(self, files: Files, **options: Any) -> "gblend.api.detections.Detections":
         """Find when the classes happen in videos. A video that fails is logged, and has an ``error``.
@@ -294,6 +321,8 @@ class Run:
         follow_links: bool = False,
         frame_rate: float | None = None,
         max_cpus: int | None = None,
+        precision: Precision = "fp32",
+        accelerator_type: str | None = None,
     ) -> Iterator["gblend.detection.event_detection.Detection"]:
         """Slide a window over each video, and yield its events. On a cluster, videos are predicted in parallel.
 
@@ -312,6 +341,8 @@ class Run:
             follow_links: As for `iter_predictions`.
             frame_rate: As for `iter_predictions`.
             max_cpus: Most CPUs to take, of this machine or of a cluster. Default: all.
+            precision: As for `iter_predictions`.
+            accelerator_type: As for `write_predictions`.
         """
         from gblend.detection.curves import window_s
         from gblend.detection.event_detection import detect_events
@@ -322,15 +353,18 @@ class Run:
         require_suffix(os.fspath(page or ""), ".html", ".htm", holds="a page")
         if page:
             require_writable_file(absolute(page))
+        require_gpu_type(accelerator_type, device=device)
         require_device(device, may_be_remote=True)
         sources, total = find_sources(files, MediaRoot(follow_links=follow_links, frame_rate_hz=frame_rate))
-        model, job = self._load(device, data, limits, raft_weights)
+        model, job = self._load(device, precision, data, limits, raft_weights)
         window_s(model.trained)  # Rejects runs that read whole texts, before any encoder is loaded.
         rules, text = rules_for(
             self.path, every_s=stride_s, threshold=threshold, smooth=smooth, shortest_s=min_duration_s
         )
         logger.info(text)
-        predictor = VideoPredictor(model=model, job=job, every_s=stride_s, max_cpus=max_cpus)
+        predictor = VideoPredictor(
+            model=model, job=job, every_s=stride_s, max_cpus=max_cpus, accelerator_type=accelerator_type
+        )
         return detect_events(sources, predictor, total=total, rules=rules, page=absolute(page) if page else "")
 
     def evaluate_events(
@@ -348,6 +382,7 @@ class Run:
         out: PathLike | None = None,
         follow_links: bool = False,
         frame_rate: float | None = None,
+        precision: Precision = "fp32",
     ) -> "gblend.detection.event_evaluation.EventEvaluation":
         """Detect events in the annotated videos of a split, and score them by average precision.
 
@@ -367,10 +402,12 @@ class Run:
             out: JSON file to write. Default: in ``evaluation/`` of the run directory.
             follow_links: Follow links that lead out of ``videos``.
             frame_rate: Frames per second of folders of frames, and of annotations that count frames.
+            precision: As for `iter_predictions`.
         """
         from gblend.detection.event_evaluation import evaluate_events
 
         require_suffix(os.fspath(out or ""), ".json", holds="JSON")
+        require_precision(precision)
         self._require_own_model()
         return evaluate_events(
             run=self.path,
@@ -383,6 +420,7 @@ class Run:
             smooth=smooth,
             min_duration_s=min_duration_s,
             device=device,
+            precision=precision,
             out=absolute(out) if out else "",
         )
 
@@ -412,31 +450,37 @@ class Run:
         return use_command(self._finished, directory=os.fspath(directory or self.path), data=data)
 
     def close(self) -> None:
-        """End the decoder processes, and free the model and its encoders. A later prediction loads them again."""
+        """End the child processes, and free the model and its encoders. A later prediction loads them again."""
         models, self._models = self._models, {}
         for model in models.values():
-            model.decoders.close()
+            model.close()
 
     def _load(
-        self, device: Literal["cpu", "cuda"], data: PathLike | None, limits: DecodeLimits, raft_weights: PathLike | None
+        self,
+        device: Literal["cpu", "cuda"],
+        precision: Precision,
+        data: PathLike | None,
+        limits: DecodeLimits,
+        raft_weights: PathLike | None,
     ) -> tuple[LoadedModel, DecodeJob]:
         """Return the model, which the first call loads, and the settings for decoding its input files."""
-        models, key = self._models, (device, absolute(data) if data else "")
+        require_precision(precision)
+        models, key = self._models, (device, absolute(data) if data else "", precision)
         if key not in models:
             with computing():
                 if key not in models:
                     if note := self._finished.result.unfinished:
                         logger.warning(f"note: {note}")
-                    models[key] = LoadedModel(self._read_model(key[1]), device=device)
+                    models[key] = LoadedModel(self._read_model(key[1], precision), device=device)
         weights = os.fspath(raft_weights) if raft_weights else None
         return models[key], decode_job(models[key].trained, limits=limits, raft_weights=weights)
 
-    def _read_model(self, data: str) -> TrainedNetwork:
+    def _read_model(self, data: str, precision: Precision) -> TrainedNetwork:
         trained = load_trained(self.path, info=read_dataset_info(data) if data else None)
         self._require_own_model()
         if data and not trained.inputs.encoders:
-            return replace(trained, inputs=trained.inputs.with_encoders(data))
-        return trained
+            trained = replace(trained, inputs=trained.inputs.with_encoders(data))
+        return in_precision(trained, precision)
 
     def _require_own_model(self) -> None:
         require_unchanged(self._finished)

@@ -17,5 +17,6 @@ The path of one clip from its shard to a batch:
             crops.py                its frames and flow fields
         batch_slots.py              hands the batch of a loader process to its worker
 
+``stream_loader.py`` makes batches of clips that are in no dataset, for `gblend predict`.
 ``folds.py`` draws the folds of a cross-validation. `gblend.runs` describes the path from a batch to a step.
 """

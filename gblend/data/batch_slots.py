@@ -108,7 +108,9 @@ def _receive(packed: bytes, on_error: Callable[[Exception], object]) -> object:
 
 
 def _to_pinned(array: np.ndarray) -> Tensor:
-    return torch.from_numpy(array).pin_memory()
+    pinned = torch.empty_like(torch.from_numpy(array), pin_memory=True)
+    pinned.numpy()[:] = array  # PyTorch would copy with a thread for each core.
+    return pinned
 
 
 def _offsets(layout: Layout) -> list[int]:

@@ -285,17 +285,23 @@ class _DatasetsByName:
 
     def __getitem__(self, request: Request) -> Message | Failure:
         name, modalities, index, ahead = request
-        dataset = self.select(name, modalities)
+        return read_into_slot(self.slots, self.select(name, modalities), index, ahead)
+
+
+def read_into_slot(
+    slots: BatchSlots, dataset: StoredClipDataset, index: BatchIndex, ahead: Sequence[BatchIndex] = ()
+) -> Message | Failure:
+    """Read a batch in a loader process, and return what that sends to its worker."""
+    try:
+        slot = slots.take(dataset.batch_layout(len(index[0])))
         try:
-            slot = self.slots.take(dataset.batch_layout(len(index[0])))
-            try:
-                batch = read_batch(dataset, index, ahead, slot.arrays())
-            except Exception as error:
-                return Failure.of(error)
-            return slot.message(batch, on_error=Failure.of)
-        except (RuntimeError, OSError) as error:
-            line = f"a batch could not be handed over ({_first_line(error)}): mostly for lack of room in /dev/shm"
-            return Failure(line=f"{line}; {_HINT}", trace=traceback.format_exc(), of_the_user=False)
+            batch = read_batch(dataset, index, ahead, slot.arrays())
+        except Exception as error:
+            return Failure.of(error)
+        return slot.message(batch, on_error=Failure.of)
+    except (RuntimeError, OSError) as error:
+        line = f"a batch could not be handed over ({_first_line(error)}): mostly for lack of room in /dev/shm"
+        return Failure(line=f"{line}; {_HINT}", trace=traceback.format_exc(), of_the_user=False)
 
 
 def _initialise_process(_: int, *, defers_sigterm: bool) -> None:

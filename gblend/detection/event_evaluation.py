@@ -34,13 +34,14 @@ from gblend.process.progress import progress
 from gblend.results.text_format import aligned, decimal
 from gblend.runs.leaks import file_leaks
 from gblend.runs.seen_clips import ScoredClips
-from gblend.runs.trained_network import load_trained
+from gblend.runs.trained_network import in_precision, load_trained
 from gblend.schemas.checks import require
 from gblend.schemas.heads import head_name
 from gblend.schemas.task import Event, Task
 from gblend.scoring.event_metrics import OVERLAPS, average_precision, left_out_s, right_seconds
 from gblend.storage.documents import write_json
 from gblend.storage.outputs import choose_output
+from gblend.training.mixed_precision import Precision
 
 logger = logging.getLogger(__name__)
 
@@ -74,6 +75,7 @@ def evaluate_events(
     smooth: int | None,
     min_duration_s: float | None,
     device: Literal["cpu", "cuda"],
+    precision: Precision = "fp32",
     out: str,
 ) -> EventEvaluation:
     """Let a run predict the events of all annotated videos of a split, and compare them with the annotations.
@@ -112,9 +114,10 @@ def evaluate_events(
     wanted = {name: path for name in found.videos if (path := source_videos.find(name)) in scored | on_val}
     truth, late = events_by_video(found.events, wanted, source_videos)
     left_out = [replace(event, file=wanted[event.file]) for event in found.unclear if event.file in wanted]
-    trained = load_trained(run)
+    trained = in_precision(load_trained(run), precision)
     notes = [
         *filter(None, [trained.result.unfinished]),
+        *trained.precision_notes,
         *found.notes,
         *source_videos.missing_notes(found.events),
         *unread,

@@ -62,6 +62,8 @@ class VideoPredictor:
     """Whether a page will show the videos."""
     max_cpus: int | None = None
     """Most CPUs for all videos together."""
+    accelerator_type: str | None = None
+    """The only type of GPU to use on a cluster."""
 
     def predict(
         self, source: Source, report: Callable[[float, float | None], object] = lambda *_: None
@@ -168,6 +170,7 @@ def _predict_on_cluster(
             attempts,
         ),
         device=predictor.model.device,
+        accelerator_type=predictor.accelerator_type,
         expectations=expect_prediction(predictor.model.trained, first),
     )
     waiting, following = dict[int, VideoPrediction](), 0

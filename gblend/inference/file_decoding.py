@@ -8,7 +8,10 @@ import math
 from collections.abc import Callable, Iterator, Sequence
 from dataclasses import dataclass, replace
 
+from gblend.config import InputConfig
 from gblend.data.choose_window import Views, choose_window, window_frames
+from gblend.data.embedding_source import EmbeddingSource
+from gblend.data.run_dataset_info import RunDatasetInfo
 from gblend.data.stored_clip import StoredClip
 from gblend.inference.clip_windows import DecodedWindows, FileCut, cut_file
 from gblend.inference.sources import EMPTY_FOLDER, Source
@@ -33,11 +36,32 @@ Decode = Callable[[Sequence[ClipRequest]], Iterator[EncodedClip | ClipFailure]]
 
 @dataclass(frozen=True, kw_only=True, slots=True)
 class FileDecoder:
-    """Decodes files for one model."""
+    """Decodes files for one model. It lacks the parameters, so it is small enough for every task of a cluster."""
 
-    trained: TrainedNetwork
+    inputs: RunDatasetInfo
+    modalities: tuple[str, ...]
+    """Those of the run's modalities that the model reads."""
+    window: InputConfig
     job: DecodeJob
     views: Views
+
+    @classmethod
+    def of(cls, trained: TrainedNetwork, job: DecodeJob, views: Views) -> "FileDecoder":
+        """Return the decoder for a model."""
+        modalities, window = trained.model.modalities, trained.config.input
+        return cls(inputs=trained.inputs, modalities=modalities, window=window, job=job, views=views)
+
+    @property
+    def reads_text(self) -> bool:
+        """Whether the model reads a text that is no transcript."""
+        return any(by.reads == "text" for by in self._encoders)
+
+    @property
+    def _encoders(self) -> list[EmbeddingSource]:
+        return [by for name, by in self.inputs.encoders.items() if name in self.modalities]
+
+    def _cut(self, duration_s: float) -> FileCut | None:
+        return cut_file(duration_s, self.inputs, self.modalities, self.views)
 
     def decode(self, sources: Sequence[Source], decoder: DecoderClient) -> Iterator[DecodedFile]:
         """Decode the clips of one file in a separate process."""
@@ -68,8 +92,7 @@ class FileDecoder:
     ) -> Iterator[EncodedClip | ClipFailure]:
         """Yield the clips in order, with a second pass for encoders that read more frames than the bursts hold."""
         outcomes = (each.outcome for each in in_order(decoder.clips(request, job)))
-        sources = self.trained.inputs.encoders
-        if not any(sources[name].dense_frames for name in self.trained.model.modalities if name in sources):
+        if not any(by.dense_frames for by in self._encoders):
             yield from outcomes
             return
         clips, job = [*outcomes], replace(job, features=job.features.as_dense())
@@ -80,7 +103,7 @@ class FileDecoder:
                 yield clip if isinstance(clip, ClipFailure) else dense.outcome
 
     def _may_have_own_windows(self, clip: ClipRequest) -> bool:
-        longest_s = self.trained.inputs.longest_uncut_s(self.trained.model.modalities)
+        longest_s = self.inputs.longest_uncut_s(self.modalities)
         return self.job.features.is_sparse and (clip.end_s or math.inf) - (clip.start_s or 0.0) > longest_s
 
     def _in_frames(self, clip: ClipRequest, stated_s: float, decode: Decode) -> DecodedFile:
@@ -95,13 +118,12 @@ class FileDecoder:
 
     def _frames_read(self, duration_s: float) -> list[int] | None:
         """Return the frames that the prediction of a clip depends on; None for all."""
-        trained, features = self.trained, self.job.features
+        features = self.job.features
         stored, fps = stored_count(duration_s, features.rgb.fps), features.rgb.fps
-        sources = [by for name, by in trained.inputs.encoders.items() if name in trained.model.modalities]
-        of_frames = [by for by in sources if by.reads in ("rgb", "flow")]
+        of_frames = [by for by in self._encoders if by.reads in ("rgb", "flow")]
         if {"rgb", "flow"}.isdisjoint(features.modalities):
             return [0]
-        if (cut := cut_file(duration_s, trained, self.views)) is not None:
+        if (cut := self._cut(duration_s)) is not None:
             # A window may take the embedding before it, or at the end of a slow video, the pair before it.
             lead_s = max((1 / by.fps for by in of_frames if by.fps and by.fps < fps), default=0.0)
             leads_s = [lead_s] * (len(cut.starts_s) - 1) + [max(lead_s, 2 * HELD_S * bool(features.flow.pairs))]
@@ -123,7 +145,7 @@ class FileDecoder:
         return frames if 0 < len(frames) < MAX_READ * stored else None
 
     def _frames_of_views(self, stored: int) -> set[int]:
-        inputs, config = self.trained.inputs, self.trained.config.input
+        inputs, config = self.inputs, self.window
         rgb, flow = (inputs.features.count_images(n, stored) * (n in inputs.modalities) for n in ("rgb", "flow"))
         clip = StoredClip(rgb=[b""] * rgb or None, flow=[b""] * flow or None)
         windows = [
@@ -135,7 +157,7 @@ class FileDecoder:
 
     def _in_windows(self, clip: ClipRequest, stated_s: float, decode: Decode) -> DecodedFile:
         """Decode a clip for a model of bursts and excerpts: whole or, if the clip is too long, window by window."""
-        if (cut := cut_file(stated_s, self.trained, self.views)) is not None:
+        if (cut := self._cut(stated_s)) is not None:
             requests = self._window_requests(clip, cut)
             after_end = replace(clip, start_s=(clip.start_s or 0.0) + stated_s + SAME_LENGTH_S)
             *windows, rest = decode([*requests, after_end])
@@ -145,7 +167,7 @@ class FileDecoder:
         (decoded,) = decode([clip])
         if isinstance(decoded, ClipFailure):
             return decoded
-        if (cut := cut_file(decoded.presence["duration_s"], self.trained, self.views)) is None:
+        if (cut := self._cut(decoded.presence["duration_s"])) is None:
             return decoded
         windows = [*decode(self._window_requests(clip, cut))]
         good = [replace(each, notes=decoded.notes) for each in windows if isinstance(each, EncodedClip)]

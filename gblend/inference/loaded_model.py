@@ -1,5 +1,7 @@
-"""What stays in memory between the predictions of a run: its model, its encoders and its decoder processes."""
+"""What stays in memory between the predictions of a run: its model, its encoders and its child processes."""
 
+import math
+import threading
 from concurrent.futures import ThreadPoolExecutor
 from functools import partial
 from typing import Any, Literal
@@ -7,14 +9,20 @@ from typing import Any, Literal
 import torch
 
 from gblend.embedding.clip_encoder import ClipEncoder
+from gblend.inference.batch_runner import BatchRunner
 from gblend.inference.clip_prediction import load_encoders
 from gblend.inference.computing import computing
 from gblend.pipelines.decoding.decoder_pool import DecoderPool
 from gblend.process.machine_limits import count_cores
 from gblend.runs.trained_network import TrainedNetwork
+from gblend.workers.gpu_choice import MAX_LOADERS
 
 MAX_DECODERS = 4
-"""Decoder processes of a model, if the machine has so many cores. An idle one takes 75 MB."""
+"""Decoder processes of a model on a CPU, if the machine has so many cores, and of one whose decoders compute flow on
+the GPU. Any other model on a GPU has one for each core. An idle one takes 75 MB."""
+
+CORES_PER_LOADER = 3
+"""Cutting ten windows takes up to a quarter of a clip's CPU time, and more windows take more."""
 
 
 class LoadedModel:
@@ -22,16 +30,24 @@ class LoadedModel:
 
     It moves to its device and loads its encoders when they are first needed. So it can be sent to the workers of a
     cluster from a machine without a GPU, and each of them loads the encoders itself.
+
+    ``loaders`` is the number of loader processes for a GPU, and ``sharers`` that of such models on this machine.
     """
 
-    def __init__(self, trained: TrainedNetwork, *, device: Literal["cpu", "cuda"]) -> None:
+    def __init__(
+        self, trained: TrainedNetwork, *, device: Literal["cpu", "cuda"], loaders: int | None = None, sharers: int = 1
+    ) -> None:
         self.trained = trained
         self.device: Literal["cpu", "cuda"] = device
-        self.decoders = DecoderPool(min(count_cores(), MAX_DECODERS))
+        uses_all_cores = device == "cuda" and not trained.inputs.features.wants_gpu
+        self.decoders = DecoderPool(count_cores() if uses_all_cores else min(count_cores(), MAX_DECODERS))
+        self._loaders, self._sharers = loaders, sharers
+        self._runner: BatchRunner | None = None
+        self._starting_runner = threading.Lock()
         self._encoders: dict[str, ClipEncoder] | None = None
         self._is_on_device = False
         self.last_good_clip: Any = None
-        """The source and the decoded clip of a job's last prediction, to test the model with after an exception."""
+        """The decoded clip of a job's last prediction, to test the model with after an exception."""
 
     def on_device(self) -> TrainedNetwork:
         """Return the model after moving it to its device."""
@@ -52,6 +68,24 @@ class LoadedModel:
                     self._encoders = load_encoders(self.on_device(), device=self.device)
             started.result()
         return self._encoders
+
+    @property
+    def loaders(self) -> int:
+        """The number of loader processes, by default for the cores that the job may use."""
+        return self._loaders or min(MAX_LOADERS, math.ceil(count_cores() / CORES_PER_LOADER))
+
+    def batch_runner(self) -> BatchRunner:
+        """Return the loader processes and the thread for batches. They stay for later calls with as many cores."""
+        trained = self.on_device()
+        with self._starting_runner:
+            if self._runner is None or self._runner.loaders != self.loaders:
+                self._runner = BatchRunner(trained, loaders=self.loaders, sharers=self._sharers)
+            return self._runner
+
+    def close(self) -> None:
+        """End the decoders, and the loader processes as soon as no call uses them."""
+        self.decoders.close()
+        self._runner = None
 
     def __reduce__(self) -> tuple[Any, ...]:
         return partial(LoadedModel, device=self.device), (self.trained,)

@@ -54,13 +54,15 @@ class PredictionDirectory:
         if names and SETTINGS_FILE not in names:
             raise InputError(f"{path} exists, and `gblend predict` did not make it; choose a new directory for --out")
         code = checksum_of_model_code(trained.config, trained.result.method)
-        new = {**settings, "format": FORMAT, **({"code_sha256": code} if code else {})}
+        new = {**settings, "precision": trained.precision, "format": FORMAT, **({"code_sha256": code} if code else {})}
         stored = read_object(f"{path}/{SETTINGS_FILE}") if self.parts else new
         if not settings.items() <= stored.items():
             raise self.refusal("another model, or with other --clips or --crops")
         if stored.get("code_sha256", code) != code:  # Releases up to 0.7.0 stored none.
             raise self.refusal("this model from before its code was edited")
         rules = upgrade_directory(stored)
+        if rules["precision"] != trained.precision:
+            raise self.refusal(f"this model with --precision {rules['precision']}")
         if rules["format"] > FORMAT:
             raise self.refusal("a later release of gblend")
         self.store.clear_unfinished("")

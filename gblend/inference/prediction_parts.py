@@ -7,9 +7,9 @@ written do the former parts lose their outdated rows, so a job that fails costs 
 import json
 import logging
 import pickle
-from collections import Counter
-from collections.abc import Callable, Generator, Iterable, Iterator, Sequence
-from concurrent.futures import ThreadPoolExecutor
+from collections import Counter, deque
+from collections.abc import Generator, Iterable, Iterator, Sequence
+from concurrent.futures import Future, ThreadPoolExecutor
 from contextlib import closing
 from dataclasses import asdict, dataclass, replace
 from hashlib import sha256
@@ -22,6 +22,7 @@ import pyarrow as pa
 
 from gblend.data.choose_window import Views
 from gblend.errors import GblendError, JobError
+from gblend.inference.batch_prediction import predict_on_gpu
 from gblend.inference.clip_keys import Clip, identify_clips, local_digests
 from gblend.inference.file_prediction import predict_files
 from gblend.inference.loaded_model import LoadedModel
@@ -43,7 +44,7 @@ from gblend.storage.outputs import claim_of
 logger = logging.getLogger(__name__)
 
 UPDATES_IN_FLIGHT = 8
-"""Former parts that are in memory at a time, while their rows are numbered again."""
+"""Parts that the driver has in memory at a time, while it writes them or numbers their rows again."""
 
 ROUNDING = 1e-3
 """Relative difference of a probability that another batch size or device explains."""
@@ -71,23 +72,25 @@ class PartWriter:
     views: Views
     out: str
 
-    def write(
-        self, part: Part, step: Step = lambda *_: None, *, after_failures: Callable[[], None] = lambda: None
-    ) -> Counter[str]:
-        """Predict and write a part, and return the numbers of its failed clips by reason.
+    def predict(self, parts: Sequence[Part]) -> Generator[Prediction, None, None]:
+        """Yield the predictions of all clips of some parts. A GPU does not wait at the end of a part."""
+        if self.model.device == "cuda":
+            sources = (clip.source for part in parts for clip in part.clips)
+            yield from predict_on_gpu(sources, self.model, self.job, views=self.views, catches=True)
+            return
+        for part in parts:
+            of_part = [clip.source for clip in part.clips]
+            yield from predict_files(of_part, self.model, self.job, views=self.views, looks_ahead=True, catches=True)
 
-        If there are any, ``after_failures`` can raise an error before they are stored.
-        """
-        predictions, sources = [], [clip.source for clip in part.clips]
-        for each in predict_files(sources, self.model, self.job, views=self.views, looks_ahead=True, catches=True):
-            predictions.append(each)
-            step(len(predictions), len(sources), "")
-        table = prediction_table(predictions, self.model.trained.inputs.by_key, rows=part.rows)
+    def table(self, part: Part, predictions: Sequence[Prediction]) -> pa.Table:
+        """Return the rows of a part."""
+        return prediction_table(predictions, self.model.trained.inputs.by_key, rows=part.rows)
+
+    def write(self, part: Part, table: pa.Table) -> Counter[str]:
+        """Write the rows of a part, and return the numbers of its failed clips by reason."""
         metadata = {LIMITS_KEY: self.limits, **keys_metadata(clip.key for clip in part.clips)}
-        if reasons := count_reasons(table):
-            after_failures()
         write_part(Store(self.out), part.name, table, metadata)
-        return reasons
+        return count_reasons(table)
 
     @property
     def limits(self) -> bytes:
@@ -123,11 +126,12 @@ def write_parts(
     directory: PredictionDirectory,
     *,
     step: Step,
-    on_cluster: Literal["cpu", "cuda"] | None,
+    on_cluster: bool,
+    accelerator_type: str | None = None,
 ) -> Counter[str]:
     """Predict all clips that the directory lacks, and return the numbers of failed ones by reason.
 
-    ``on_cluster`` is the device of the workers; None: this process predicts.
+    Without ``on_cluster``, this process predicts.
     """
     reads_text = any(source.reads == "text" for source in writer.model.trained.inputs.encoders.values())
     clips = identify_clips(sources, with_text=reads_text)
@@ -146,8 +150,13 @@ def write_parts(
     def step_within(clips: float, *_: object) -> None:
         step(done + int(clips), len(sources), f"{failed.total()} failed" if failed else "")
 
-    here = ((part, writer.write(part, step_within)) for part in todo)
-    with closing(_write_on_cluster(todo, writer, on_cluster) if on_cluster and todo else here) as results:
+    if not (on_cluster and todo):
+        results = _write_here(todo, writer, step_within)
+    elif writer.model.device == "cuda" and not writer.job.features.wants_gpu:
+        results = _write_from_gpus(todo, writer, accelerator_type)
+    else:
+        results = _write_in_actors(todo, writer, accelerator_type)
+    with closing(results):
         for part, reasons in results:
             done += len(part.rows)
             failed.update(reasons)
@@ -205,9 +214,40 @@ def _loses_unnamed(stored: pa.Table, new: pa.Table, *, has_fewer: bool) -> bool:
     return False
 
 
-def _write_on_cluster(
-    parts: Sequence[Part], writer: PartWriter, device: Literal["cpu", "cuda"]
+def _write_here(
+    parts: Sequence[Part], writer: PartWriter, step: Step
 ) -> Generator[tuple[Part, Counter[str]], None, None]:
+    with closing(writer.predict(parts)) as predictions:
+        for part in parts:
+            of_part = []
+            for prediction in islice(predictions, len(part.rows)):
+                of_part.append(prediction)
+                step(len(of_part), len(part.rows), "")
+            yield part, writer.write(part, writer.table(part, of_part))
+
+
+def _write_from_gpus(
+    parts: Sequence[Part], writer: PartWriter, accelerator_type: str | None
+) -> Generator[tuple[Part, Counter[str]], None, None]:
+    """Write the rows that the GPUs of a cluster send, several parts at a time, because a store may be slower."""
+    from gblend.inference.cluster_prediction import predict_on_cluster  # Only here, because Ray takes a second to load.
+
+    clips = [dict(zip(part.rows, part.clips, strict=True)) for part in parts]
+    trained, writing = writer.model.trained, deque[tuple[Part, Future[Counter[str]]]]()
+    tables = predict_on_cluster(clips, trained, writer.job, views=writer.views, accelerator_type=accelerator_type)
+    with closing(tables), ThreadPoolExecutor(UPDATES_IN_FLIGHT) as pool:
+        for at, table in tables:
+            writing.append((parts[at], pool.submit(writer.write, parts[at], table)))
+            while writing and (len(writing) >= UPDATES_IN_FLIGHT or writing[0][1].done()):
+                part, reasons = writing.popleft()
+                yield part, reasons.result()
+        yield from ((part, reasons.result()) for part, reasons in writing)
+
+
+def _write_in_actors(
+    parts: Sequence[Part], writer: PartWriter, accelerator_type: str | None
+) -> Generator[tuple[Part, Counter[str]], None, None]:
+    """Let actors decode, predict and write whole parts: on CPUs, or on GPUs that the decoders need for flow."""
     # Only here, because Ray takes a second to load.
     from gblend.workers.embed_workers import spread_rows
     from gblend.workers.task_expectations import expect_prediction
@@ -218,7 +258,11 @@ def _write_on_cluster(
     rows = [{"at": at, "part": pickle.dumps(part)} for at, part in enumerate(parts)]
     first = parts[0].clips[0].source
     expected = expect_prediction(writer.model.trained, first.entry)
-    with closing(spread_rows(rows, PredictPart, arguments, device=device, expectations=expected)) as results:
+    device = writer.model.device
+    results = spread_rows(
+        rows, PredictPart, arguments, device=device, accelerator_type=accelerator_type, expectations=expected
+    )
+    with closing(results):
         for row in results:
             if row["error"]:
                 raise JobError(f"{parts[row['at']].name} could not be predicted: {row['error']}")
@@ -242,7 +286,10 @@ class PredictPart:
             require_same_media(self.attempts, media := local_digests(part.clips))
             with attempt_row(self.attempts, str(row["at"]), claim=self.claim):
                 try:
-                    reasons = self.writer.write(part, after_failures=lambda: require_same_media(self.attempts, media))
+                    table = self.writer.table(part, [*self.writer.predict([part])])
+                    if count_reasons(table):  # The node may have lost a mount meanwhile.
+                        require_same_media(self.attempts, media)
+                    reasons = self.writer.write(part, table)
                 except GblendError as error:  # Such as an encoder that this machine lacks.
                     raise JobError(f"{error} (on {node_name()})") from error
         except Exception as error:

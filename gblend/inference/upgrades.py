@@ -21,8 +21,12 @@ FORMER_KEYS_FILE = "_inputs.json"
 
 
 def upgrade_directory(stored: Mapping[str, Any]) -> dict[str, Any]:
-    """Return the settings of a directory with what its format implies. Format 1, of release 0.3.0, wrote no number."""
-    return {"format": 1, "limits_failures": "format" in stored, "has_current_labels": "format" in stored, **stored}
+    """Return the settings of a directory with what its format implies.
+
+    Format 1, of release 0.3.0, wrote no number. Releases up to 0.7.0 had only one precision.
+    """
+    has_number = "format" in stored
+    return {"format": 1, "limits_failures": has_number, "has_current_labels": has_number, "precision": "fp32", **stored}
 
 
 def with_current_labels(table: pa.Table, tasks: Mapping[str, Task]) -> pa.Table:

@@ -7,8 +7,11 @@ PyTorch again.
 import json
 import multiprocessing
 import os
+import sys
 import threading
-from collections.abc import Sequence
+from collections.abc import Iterator, Sequence
+from contextlib import contextmanager
+from types import ModuleType
 from typing import Any
 
 from gblend.process.fork_server_setup import USER_VARIABLES
@@ -20,7 +23,7 @@ WORKER_IMPORTS = ("gblend.workers.local_worker", "torch._dynamo", "pandas")
 """The first optimizer of a worker would import the second, and its first Arrow array the third."""
 
 
-_starting = threading.Lock()
+_starting, _hiding_main = threading.Lock(), threading.Lock()
 
 
 def fork_server(work: str = "training", imports: Sequence[str] = WORKER_IMPORTS) -> Any:
@@ -47,3 +50,18 @@ def current_environment() -> dict[str, str]:
     """Return the environment variables, without those that another thread sets while it starts the server."""
     with _starting:
         return dict(os.environ)
+
+
+@contextmanager
+def without_main_module() -> Iterator[None]:
+    """Hide the main module from `multiprocessing`, which would run it again in the new process.
+
+    So a user's script needs no ``if __name__ == "__main__"`` to train or to predict.
+    """
+    with _hiding_main:  # A second thread would take the substitute for the main module, and restore that.
+        main = sys.modules["__main__"]
+        sys.modules["__main__"] = ModuleType("__main__")
+        try:
+            yield
+        finally:
+            sys.modules["__main__"] = main

@@ -9,6 +9,7 @@ A mismatch is returned as a line. Ray would turn an exception into tracebacks of
 import os
 import socket
 import sys
+import threading
 from collections.abc import Callable, Iterator, Sequence
 from dataclasses import dataclass
 from functools import cache, partial
@@ -144,12 +145,16 @@ def checked_actor(step: type, *arguments: Any, expectations: Sequence[Expectatio
     """Return a class for Ray Data's ``flat_map`` that checks its node, and then acts as ``step(*arguments)``."""
     make = send_later(partial(step, *arguments))
 
+    def start(self: Any) -> None:
+        self.lock = threading.Lock()  # The actor may take several calls at a time.
+
     def call(self: Any, row: Any) -> Iterator[Any]:
-        if not hasattr(self, "step"):
-            self.mismatch, self.step = call_checked(expectations, make)
+        with self.lock:
+            if not hasattr(self, "step"):
+                self.mismatch, self.step = call_checked(expectations, make)
         yield from _results(self.mismatch, self.step, row)
 
-    return type(step.__name__, (), {"__call__": call, "__module__": __name__})
+    return type(step.__name__, (), {"__init__": start, "__call__": call, "__module__": __name__})
 
 
 def checked_task(step: Callable[..., Any], *, expectations: Sequence[Expectation], **arguments: Any) -> Any:

@@ -1,5 +1,6 @@
 """Settings of Ray Data that Ray 2.55 lacks, or with which it fails."""
 
+import inspect
 from typing import Any
 
 from gblend.supported import minor_version
@@ -33,6 +34,19 @@ def request_cpu_nodes(context: Any, label_selector: dict[str, str]) -> None:
         options.resource_limits = options.resource_limits.copy(gpu=0)
     else:
         options.label_selector = label_selector
+
+
+def concurrency_options(calls: int) -> tuple[dict[str, Any], dict[str, Any]]:
+    """Return the options of an ``ActorPoolStrategy``, and of its step, for actors that take several calls at a time.
+
+    Ray 2.55 has only the option of the step, which later versions deprecate.
+    """
+    from ray.data import ActorPoolStrategy
+
+    of_pool: dict[str, Any] = {"enable_true_multi_threading": True}
+    if "max_concurrent_calls_per_actor" in inspect.signature(ActorPoolStrategy).parameters:
+        return {**of_pool, "max_concurrent_calls_per_actor": calls}, {}
+    return of_pool, {"max_concurrency": calls}
 
 
 def _is_ray_2_55() -> bool:

@@ -152,6 +152,18 @@ def load_trained(directory: str, *, info: DatasetInfo | None = None) -> TrainedN
     )
 
 
+def in_precision(trained: TrainedNetwork, precision: Precision) -> TrainedNetwork:
+    """Return a model that predicts media files in a precision. Warn if its encoders have their own."""
+    if precision != "fp32" and (
+        embedded := [name for name in trained.model.modalities if name in trained.inputs.encoders]
+    ):
+        logger.warning(
+            f"warning: --precision {precision} applies to the layers that the run has trained; the encoders of "
+            f"{', '.join(embedded)} keep the precision of `gblend embed`"
+        )
+    return replace(trained, precision=precision)
+
+
 def stored_inputs(directory: str) -> RunDatasetInfo | None:
     """Read ``inputs.json`` of a run directory; None if the file does not exist."""
     path = f"{directory}/{INPUTS_FILE}"

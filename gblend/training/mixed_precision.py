@@ -16,12 +16,14 @@ from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import contextmanager, nullcontext
 from dataclasses import dataclass
 from functools import cache, partial
-from typing import Any, Literal
+from typing import Any, Literal, get_args
 
 import torch
 from torch import Tensor
 from torch.autograd.graph import saved_tensors_hooks
 from torch.overrides import TorchFunctionMode
+
+from gblend.schemas.checks import require_one_of
 
 logger = logging.getLogger(__name__)
 
@@ -44,6 +46,11 @@ M_PERTURB = -6
 
 _checking = threading.Lock()
 """`M_PERTURB` is process-wide, so threads check one at a time. Then each shape is also checked and logged only once."""
+
+
+def require_precision(precision: str) -> None:
+    """Raise `InputError` unless a name is that of a precision."""
+    require_one_of("precision", precision, get_args(Precision))
 
 
 @contextmanager

@@ -10,23 +10,21 @@ process is lost.
 import multiprocessing
 import os
 import signal
-import sys
 import tempfile
 import threading
 import traceback
-from collections.abc import Iterator, Mapping
-from contextlib import contextmanager, suppress
+from collections.abc import Mapping
+from contextlib import suppress
 from dataclasses import dataclass
 from multiprocessing import resource_tracker
 from multiprocessing.process import BaseProcess
 from pathlib import Path
-from types import ModuleType
 from typing import Any
 
 from gblend.config import ComputeConfig
 from gblend.data.shared_loader import Failure
 from gblend.process.durations import Report
-from gblend.process.fork_server import current_environment, fork_server
+from gblend.process.fork_server import current_environment, fork_server, without_main_module
 from gblend.process.machine_limits import visible_gpus
 from gblend.process.termination import defer_sigterm, end_with_parent, is_stop_requested
 from gblend.storage.shared_memory import leave_memory
@@ -37,8 +35,6 @@ from gblend.workers.worker_output import Output, forward_output, log_levels
 
 STOP_TIMEOUT_S = 3.0
 """Time that a killed worker may take to end."""
-
-_hiding_main = threading.Lock()
 
 
 @dataclass(frozen=True, kw_only=True, slots=True)
@@ -114,7 +110,7 @@ class LocalWorker:
         environment = worker_environment(self._number, self._compute)
         arguments = (theirs, self._sharers, self._compute, environment, self._output.name, log_levels(), self._niceness)
         process = fork_server().Process(target=_serve, args=arguments)
-        with _without_main_module():
+        with without_main_module():
             process.start()
         self._process = process
         theirs.close()  # So that `recv` notices the end of the process.
@@ -148,21 +144,6 @@ def worker_environment(worker: int, compute: ComputeConfig) -> dict[str, str]:
     gpus = visible_gpus()
     mine = "" if compute.gpus_per_worker == 0.0 else gpus[worker // workers_per_gpu(compute)]
     return {**current_environment(), "CUDA_VISIBLE_DEVICES": mine}
-
-
-@contextmanager
-def _without_main_module() -> Iterator[None]:
-    """Hide the main module from `multiprocessing`, which would run it again in the new process.
-
-    So a user's script needs no ``if __name__ == "__main__"`` to train.
-    """
-    with _hiding_main:  # A second thread would take the substitute for the main module, and restore that.
-        main = sys.modules["__main__"]
-        sys.modules["__main__"] = ModuleType("__main__")
-        try:
-            yield
-        finally:
-            sys.modules["__main__"] = main
 
 
 def _start_own_resource_tracker() -> None:

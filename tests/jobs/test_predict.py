@@ -95,7 +95,7 @@ def equal(made, tmp_path_factory) -> str:
 def predicted(run: str, file: Path, views: Views = VIEWS):
     trained = load_trained(run)
     job = decode_job(trained, limits=DecodeLimits())
-    (found,) = FileDecoder(trained=trained, job=job, views=views).decode(
+    (found,) = FileDecoder.of(trained, job, views).decode(
         [Source(name="", entry=MediaRoot(url=str(file.parent)).entry(file.name))], shared_decoder()
     )
     return ask(trained, clip_from_rows(dict(found.batches), trained, frames=found.presence["frames"]), views)
@@ -144,7 +144,7 @@ def test_without_audio_heads_that_need_it_say_so_and_the_fused_one_follows_the_p
     trained = load_trained(equal)
     trained = replace(trained, config=replace(trained.config, missing=policy))
     job = decode_job(trained, limits=DecodeLimits())
-    (row,) = FileDecoder(trained=trained, job=job, views=VIEWS).decode(
+    (row,) = FileDecoder.of(trained, job, VIEWS).decode(
         [Source(name="", entry=MediaRoot(url=str(made[1])).entry("test-2.mkv"))], shared_decoder()
     )
     found = ask(trained, clip_from_rows(dict(row.batches), trained, frames=row.presence["frames"]), VIEWS)

@@ -37,8 +37,9 @@ def evaluate(tmp_path, monkeypatch):
     videos = SourceVideos(["a.mp4", "b.mp4"], measure=lambda _: VideoLength(length_s=4.0, frames_per_s=25.0))
     for name, value in {
         "load_trained": lambda _: SimpleNamespace(
-            inputs=SimpleNamespace(by_key=TASKS), result=SimpleNamespace(unfinished="")
+            inputs=SimpleNamespace(by_key=TASKS), result=SimpleNamespace(unfinished=""), precision_notes=[]
         ),
+        "in_precision": lambda trained, _: trained,
         "window_s": lambda _: 1.0,
         "decode_job": lambda *_, **__: None,
         "LoadedModel": lambda *_, **__: None,

@@ -35,6 +35,8 @@ def test_a_worker_with_other_weights_is_refused_in_one_line(command, capsys, mon
 def test_a_gpu_that_the_cluster_lacks_is_refused(command, capsys):
     assert main([*command, "--device", "cuda"]) == 1
     assert "device cuda: the cluster has no such GPU; leave --device out" in capsys.readouterr().err
+    assert main([*command, "--accelerator-type", "A100"]) == 1
+    assert "--accelerator-type A100: no node of a Ray cluster has this type of GPU" in capsys.readouterr().err
 
 
 def test_motion_has_the_bytes_of_one_machine(ray_session, tmp_path, monkeypatch):

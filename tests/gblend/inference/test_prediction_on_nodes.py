@@ -1,4 +1,4 @@
-"""`gblend predict` on two simulated nodes with S3 loses its driver and a node, and gives the rows of one machine."""
+"""`gblend predict` on simulated nodes loses its driver or nodes, and gives the rows of one machine."""
 
 import subprocess
 import sys
@@ -12,7 +12,18 @@ from benchmarks.shared.nodes import simulated_nodes
 from benchmarks.shared.processes import descendants
 from gblend.inference.prediction_directory import read_parts
 from tests.support.paths import ROOT
+from tests.support.simulated_gpu import GATE, picky_run, write_plain_video
 from tests.support.small_classifiers import photo_model, write_photos
+
+
+def wait_until(condition, job):
+    while not condition():
+        assert job.poll() is None, "the job has ended before it could be disturbed"
+        time.sleep(0.1)
+
+
+def is_decoding(raylet) -> bool:
+    return any("subprocess_main" in process.command for process in descendants(raylet.pid))
 
 
 @pytest.mark.slow
@@ -29,11 +40,6 @@ def test_a_killed_driver_and_a_killed_node_change_no_row(tmp_path, s3_client, s3
         listed = s3_client.list_objects_v2(Bucket=s3_bucket, Prefix="out.parquet/part-").get("Contents", [])
         return {each["Key"]: each["LastModified"] for each in listed}
 
-    def wait_until(condition, job):
-        while not condition():
-            assert job.poll() is None, "the job has ended before it could be disturbed"
-            time.sleep(0.1)
-
     monkeypatch.setenv("ENCODER_PAUSE_S", "0.3")
     with simulated_nodes(2) as nodes:
         command = [sys.executable, "-m", "gblend.jobs.predict", "--run", run.path, media, "--out", out]
@@ -42,16 +48,49 @@ def test_a_killed_driver_and_a_killed_node_change_no_row(tmp_path, s3_client, s3
             job.kill()
         finished, other = parts(), nodes.raylets()[1]
         wait_for_idle = time.monotonic() + 60
-
-        def is_decoding():
-            return any("subprocess_main" in process.command for process in descendants(other.pid))
-
-        while is_decoding() and time.monotonic() < wait_for_idle:  # The workers of the killed driver end.
+        while is_decoding(other) and time.monotonic() < wait_for_idle:  # The workers of the killed driver end.
             time.sleep(0.1)
         with subprocess.Popen(command, cwd=ROOT, env=environment(nodes.address)) as job:
-            wait_until(is_decoding, job)
+            wait_until(lambda: is_decoding(other), job)
             nodes.kill(other)
             assert len(parts()) < len([*(tmp_path / "alone").glob("part-*")])
             assert job.wait() == 0
     assert read_parts(out) == expected
     assert finished.items() < parts().items()
+
+
+@pytest.mark.slow
+def test_a_node_without_a_gpu_decodes_for_one_with_a_gpu_and_either_may_be_killed(tmp_path, monkeypatch):
+    run, media, out, gate = picky_run(tmp_path), tmp_path / "videos", tmp_path / "out.parquet", tmp_path / "gate"
+    write_plain_video(media / "z-black.mkv", 0)  # The encoder waits at this clip, which is in the last part.
+    write_plain_video(media / "test-white.mkv", 255)  # It raises for this one.
+    (media / "train-broken.mkv").write_bytes(b"\1" * 3000)
+    with run:
+        expected = run.write_predictions(media, out=tmp_path / "alone").to_arrow().to_pylist()
+    gate.mkdir()
+    monkeypatch.setenv(GATE, str(gate))
+    # The head only runs the driver. The first GPU has the wrong type.
+    with simulated_nodes(2, head_cpus=0) as nodes:
+        with_cpu = nodes.raylets()[1]
+        nodes.add(num_cpus=0, num_gpus=1, resources={"accelerator_type:T4": 1})
+        gpu_node = {"num_cpus": 0, "num_gpus": 1, "resources": {"accelerator_type:L4": 1}}
+        with_gpu = nodes.add(**gpu_node)
+        command = [sys.executable, "-m", "gblend.jobs.predict", "--run", run.path, media, "--out", out]
+        command += ["--device", "cuda", "--accelerator-type", "L4"]
+        with subprocess.Popen(command, cwd=ROOT, env=environment(nodes.address)) as job:
+            try:
+                wait_until(lambda: is_decoding(with_cpu), job)
+                nodes.kill(with_cpu)
+                with_cpu = nodes.add()
+                wait_until(lambda: (gate / "waiting").exists() and any(out.glob("part-*")), job)
+                assert is_decoding(with_cpu)
+                nodes.kill(with_gpu)
+                (gate / "open").touch()
+                nodes.add(**gpu_node)
+                assert job.wait(600) == 0
+            finally:
+                job.kill()
+    assert [file.name for file in gate.glob("accelerator_type:*")] == ["accelerator_type:L4"]
+    assert [row["reason"] for row in expected if row["reason"]] == ["internal-error", "unreadable"]
+    for row, alone in zip(read_parts(str(out)).to_pylist(), expected, strict=True):
+        assert row == {name: pytest.approx(cell, abs=1e-5) for name, cell in alone.items()}

@@ -71,7 +71,7 @@ def predicted(monkeypatch):
     names, predict_files = [], prediction_parts.predict_files
 
     def counting(sources, *arguments, **options):
-        names.extend(source.uri.rpartition("/")[2] for source in sources)
+        names.extend(source.entry.uri.rpartition("/")[2] for source in sources)
         return predict_files(sources, *arguments, **options)
 
     monkeypatch.setattr(prediction_parts, "predict_files", counting)

@@ -1,0 +1,144 @@
+"""Read the files to predict, ahead of the model: media with `FileDecoder`, tensors, and the texts beside them."""
+
+import math
+from collections import deque
+from collections.abc import Generator, Iterable, Iterator, Sequence
+from concurrent.futures import Future, ThreadPoolExecutor
+from contextlib import ExitStack
+from dataclasses import dataclass, replace
+from itertools import groupby
+
+from gblend.inference.clip_windows import DecodedWindows
+from gblend.inference.feature_prediction import FeatureClip
+from gblend.inference.file_decoding import DecodedFile, FileDecoder
+from gblend.inference.sources import Source
+from gblend.pipelines.annotations.text_beside import read_text_beside
+from gblend.pipelines.decoding.clip_types import ClipFailure, DecodeLimits, EncodedClip
+from gblend.pipelines.decoding.decoder_pool import DecoderPool
+from gblend.pipelines.decoding.downloads import keep_download
+from gblend.pipelines.decoding.errors import BadSpanError, DecodeError
+from gblend.pipelines.decoding.subprocess_client import DecoderClient
+from gblend.pipelines.read_ahead import read_ahead
+from gblend.pipelines.tensor_files import read_tensors_of_clip
+
+PASS_S, PASS_SEGMENTS = 30.0, 16
+"""A decoder takes so many seconds of a file's segments, or so many segments, and leaves the next ones to other cores.
+Each pass begins with a seek, which costs as much as a few seconds."""
+
+
+@dataclass(frozen=True, kw_only=True, slots=True)
+class DecodedSource:
+    """All that a prediction needs of a clip. It can be sent to another machine."""
+
+    source: Source
+    """Its ``text`` is that of a file beside it, if the model reads one."""
+    decoded: DecodedFile | FeatureClip
+    text_note: str = ""
+    """Why that text cannot be read."""
+
+    @property
+    def media(self) -> EncodedClip | DecodedWindows | None:
+        """The frames and the audio; None for a failure, and for a file of tensors."""
+        return self.decoded if isinstance(self.decoded, EncodedClip | DecodedWindows) else None
+
+
+def by_file(sources: Iterable[Source]) -> Iterator[list[Source]]:
+    """Group consecutive segments of a file, so that it is read once. Any other source is a group of its own."""
+    groups = groupby(sources, key=lambda each: (each.entry, each.audio) if each.is_segment else object())
+    return ([*clips] for _, clips in groups)
+
+
+def read_file(sources: Sequence[Source], reader: FileDecoder, decoder: DecoderClient) -> Iterator[DecodedSource]:
+    """Yield the clips of a group of `by_file`."""
+    if sources[0].is_tensors:
+        yield from (DecodedSource(source=each, decoded=_read_tensors(each, reader.job.limits)) for each in sources)
+        return
+    for source, decoded in zip(sources, reader.decode(sources, decoder), strict=True):
+        file = DecodedSource(source=source, decoded=decoded)
+        if reader.reads_text and file.media is not None and source.text is None and source.contents is None:
+            try:
+                file = replace(file, source=replace(source, text=read_text_beside(source.named_entry)))
+            except (ValueError, DecodeError) as error:
+                file = replace(file, text_note=f"the text beside it cannot be read: {error}")
+        yield file
+
+
+def _read_tensors(source: Source, limits: DecodeLimits) -> FeatureClip | ClipFailure:
+    if source.start_s is not None or source.end_s is not None:
+        return ClipFailure.from_error(BadSpanError("a file of tensors has no times; leave start and end empty"))
+    try:
+        with source.on_disk() as file:
+            tensors, _ = read_tensors_of_clip(file.entry, limits)
+    except DecodeError as error:
+        return ClipFailure.from_error(error)
+    return FeatureClip(name=source.name, tensors=tensors)
+
+
+def _read_all(sources: Sequence[Source], reader: FileDecoder, decoders: DecoderPool) -> list[DecodedSource]:
+    with decoders.borrow() as decoder:
+        return [*read_file(sources, reader, decoder)]
+
+
+def read_one_by_one(
+    sources: Iterable[Source], reader: FileDecoder, decoders: DecoderPool, *, looks_ahead: bool, only_remote: bool
+) -> Iterator[DecodedSource]:
+    """Yield the clips in order, with one decoder. With ``looks_ahead``, it decodes the next clip meanwhile.
+
+    With ``only_remote``, local files are not decoded ahead: without a spare core, that takes a quarter more CPU time
+    and ends no sooner.
+    """
+    waiting = deque[Future[list[DecodedSource]]]()
+
+    def finished(*, leaving: int) -> Iterator[DecodedSource]:
+        while len(waiting) > leaving:
+            yield from waiting.popleft().result()
+
+    def read_segments(segments: Sequence[Source]) -> Iterator[DecodedSource]:
+        with decoders.borrow(wait=False) as decoder:
+            yield from read_file(segments, reader, decoder)
+
+    with ThreadPoolExecutor(max_workers=1) as pool:
+        for clips in by_file(sources) if looks_ahead else ([source] for source in sources):
+            if len(clips) > 1:
+                yield from finished(leaving=0)
+                yield from read_ahead(read_segments(clips))
+            else:
+                waiting.append(pool.submit(_read_all, clips, reader, decoders))
+                is_ahead = looks_ahead and (not only_remote or "://" in clips[0].entry.root.url)
+                yield from finished(leaving=1 if is_ahead else 0)
+        yield from finished(leaving=0)
+
+
+def read_on_all_cores(
+    sources: Iterable[Source], reader: FileDecoder, decoders: DecoderPool, *, cores: int
+) -> Generator[DecodedSource, None, None]:
+    """Yield the clips in order, while a decoder on each of some cores works on the next ones."""
+    waiting, pool = deque[Future[list[DecodedSource]]](), ThreadPoolExecutor(cores)
+    try:
+        for clips in by_file(sources):
+            # The passes over a remote file share its download, which is kept until the last one has ended.
+            with keep_download(clips[0].entry):
+                for of_pass in _passes(clips):
+                    kept = ExitStack()
+                    kept.enter_context(keep_download(clips[0].entry))
+                    waiting.append(pool.submit(_read_all, of_pass, reader, decoders))
+                    waiting[-1].add_done_callback(lambda _, kept=kept: kept.close())
+                    while waiting and (len(waiting) > 2 * cores or waiting[0].done()):
+                        yield from waiting.popleft().result()
+        while waiting:
+            yield from waiting.popleft().result()
+    finally:
+        pool.shutdown(cancel_futures=True)
+
+
+def _passes(segments: Sequence[Source]) -> Iterator[list[Source]]:
+    """Divide the segments of a file among decoders."""
+    of_pass, length_s = list[Source](), 0.0
+    for segment in segments:
+        of_pass.append(segment)
+        length_s += math.inf if segment.end_s is None else segment.end_s - (segment.start_s or 0.0)
+        if length_s >= PASS_S or len(of_pass) == PASS_SEGMENTS:
+            yield of_pass
+            of_pass, length_s = [], 0.0
+    if of_pass:
+        yield of_pass
