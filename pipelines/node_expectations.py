@@ -58,7 +58,10 @@ def expect_file(path: str | None, *, role: str) -> list[Expectation]:
     """
     if not path or (store := Store(path)).is_web:
         return []
-    return expect(f"{role} {path}", partial(_describe_file, path), remedy=COPY if store.is_local else ACCESS)
+    remedy = COPY if store.is_local else ACCESS
+    if store.is_local and "://" not in path and not os.path.isabs(path):
+        remedy = f"the path is relative to the driver's working directory; {COPY}"
+    return expect(f"{role} {path}", partial(_describe_file, path), remedy=remedy)
 
 
 def _describe_file(path: str) -> str | None:

@@ -49,6 +49,9 @@ SEEN_FILE = "seen_clips.parquet"
 AUTO_DATA = "data"
 """The dataset in the directory of `auto`."""
 
+SEARCH_FILE = "search.json"
+"""The settings of a search, in the directory above its runs."""
+
 RUN_FILES = frozenset(
     {CONFIG_FILE, RESULT_FILE, HOLDOUT_FILE, INPUTS_FILE, DATA_FILE, HISTORY_FILE, WEIGHTS_FILE, STEPS_FILE}
     | {CHECKPOINT_FILE, REFIT_FILE, OUTPUTS_FILE, LOSSES_FILE, LAST_FINITE_FILE, STATE_DIRECTORY, REPORT_FILE}
@@ -108,7 +111,7 @@ class EpochRecord:
     learning_rate: float
     """Learning rate at the end of the epoch."""
     val: HeadScore | None = None
-    """Score by which runs are compared, on val. None, unless it decides when training ends (``patience``)."""
+    """Score by which runs are compared, on val. None, unless it decides which epoch is kept."""
     values: dict[str, float] = field(default_factory=dict)
     """Values that the hooks of a custom method have recorded during the epoch (`gblend.Epoch.record`)."""
 
@@ -240,7 +243,11 @@ class RunResult:
     predictions: PredictionScores | None = None
     """Scores of the predictors on the same splits; None for a model with a single head."""
     kept_epoch: int | None = None
-    """Best epoch, whose parameters were kept, with ``patience`` or the method ``early-stop``. None: the last one."""
+    """Best epoch, whose parameters were kept, with ``patience`` or the method ``early-stop``. None: the last one.
+    With fitted heads, it may be 0, and it is 0 in any run whose last epoch is worse on val."""
+    needed_modalities: tuple[str, ...] = ()
+    """With ``missing`` zero, the modalities that the fused head has not learned to do without. For a clip that lacks
+    one, the heads of its other modalities predict instead, if the run has trained them. Empty up to 0.7.0."""
     unlabelled_clips: dict[str, int] = field(default_factory=dict)
     """Per split, number of clips left out because no task has a label for them."""
     untrained_classes: dict[str, int] = field(default_factory=dict)
@@ -328,6 +335,7 @@ def run_result(values: dict[str, Any]) -> RunResult:
             "heads": tuple(values["heads"]),
             "earlier_workers": tuple(values.get("earlier_workers", ())),
             "environments": tuple(values.get("environments", ())),
+            "needed_modalities": tuple(values.get("needed_modalities", ())),
             "notes": tuple(values.get("notes", ())),
             "scores": _read_splits(values["scores"]),
             "predictions": predictions,

@@ -4,7 +4,7 @@ A setting has the value of the last of these origins that gives it one:
 
     1  the built-in recipe
     2  the dataset              batch size and modalities of ``features``, the encoders that ``pretrained`` leaves out,
-                                and whether all clips train
+                                and whether all clips train; the windows that suit the pre-trained encoders
     3  the hardware             precision, micro-batches and BatchNorm, with ``gpus``
     4  work that has begun      what 1 to 3 gave when it began
     5  the source run           architecture and windows, with ``init``; pooling and eps, with ``model.visual_weights``
@@ -23,6 +23,7 @@ from dataclasses import dataclass, replace
 from typing import Any
 
 from gblend.api.begun_work import started_settings
+from gblend.api.encoder_windows import with_windows_of_encoders
 from gblend.api.gpus import gpu_settings
 from gblend.api.pretrained_dataset import check_features
 from gblend.api.source_settings import with_source_run, with_stored_network
@@ -92,8 +93,12 @@ def resolve_settings(
     init: PathLike | None = None,
     choose_methods: ChooseMethods = lambda *_: (),
     fold_column: str = "",
+    checks_inputs: bool = True,
 ) -> Resolved:
-    """Return the settings for the work in ``out`` on a dataset. ``compute`` comes from `resolve_compute`."""
+    """Return the settings for the work in ``out`` on a dataset. ``compute`` comes from `resolve_compute`.
+
+    Without ``checks_inputs``, the settings only serve for a comparison with others, so the dataset need not suit them.
+    """
     file = "" if isinstance(schedule, TrialConfig) or not schedule else path_text(schedule)
     if not isinstance(schedule, TrialConfig):
         schedule = read_schedule(file, for_gpus=bool(compute.gpus)) if file else None
@@ -119,9 +124,13 @@ def resolve_settings(
         traced = with_weight_files(traced)
     if begun:
         traced = _with_begun_work(traced, begun, compute, has_multi_label=has_multi_label)
-    traced = _with_dataset(traced, info, data)
-    if trained is not None:
-        warn_of_other_windows(traced.config, trained, stored_fps=info.features.rgb.fps)
+    traced = _with_dataset(traced, info)
+    if checks_inputs:
+        if not stored:  # A run as a recipe is repeated with its windows.
+            traced = with_windows_of_encoders(traced, begun, info.features)
+        _require_inputs(traced.config, info, data)
+        if trained is not None:
+            warn_of_other_windows(traced.config, trained, stored_fps=info.features.rgb.fps)
     with traced.explain_errors():
         methods = tuple(choose_methods(traced.config, schedule))
         folds = _folds(data, info, traced.config, fold_column) if fold_column else ()
@@ -185,26 +194,29 @@ def _with_begun_work(
     return traced.set({Origin.BEGUN: {name: begun[name] for name in names if name in begun}})
 
 
-def _with_dataset(traced: TracedConfig, info: DatasetInfo, data: str) -> TracedConfig:
+def _with_dataset(traced: TracedConfig, info: DatasetInfo) -> TracedConfig:
     """Fill in what a recipe leaves to the dataset."""
     config = traced.config
     settings = settings_to_repeat(config, for_dataset(config, clips=sum(shard.clips for shard in info.shards)))
     if config.base_recipe == features().base_recipe and not config.modalities:
-        if not info.columns:
-            raise InputError(
-                f"the recipe features needs feature vectors, which {data} lacks; add some with `gblend embed`"
-            )
         settings["modalities"] = tuple(sorted(info.columns))
     if config.base_recipe == pretrained().base_recipe and not config.init:
-        check_features(config, info, data)
         unread = [name for name in pretrained().modalities if name not in (config.modalities or info.modalities)]
         traced = traced.fill({f"model.encoders.{name}": None for name in unread}, Origin.DATASET)
-        if not traced.config.model.encoders.pretrained():
+    return traced.set({Origin.DATASET: settings})
+
+
+def _require_inputs(config: TrainConfig, info: DatasetInfo, data: str) -> None:
+    """Raise `InputError` if a dataset lacks what the recipe of a configuration is made for."""
+    if config.base_recipe == features().base_recipe and not config.modalities:
+        raise InputError(f"the recipe features needs feature vectors, which {data} lacks; add some with `gblend embed`")
+    if config.base_recipe == pretrained().base_recipe and not config.init:
+        check_features(config, info, data)
+        if not config.model.encoders.pretrained():
             raise InputError(
                 "the recipe pretrained has no pre-trained encoder left to fine-tune; add rgb or waveform to "
                 "--modalities, or choose another recipe"
             )
-    return traced.set({Origin.DATASET: settings})
 
 
 def _folds(data: str, info: DatasetInfo, config: TrainConfig, column: str) -> tuple[str, ...]:

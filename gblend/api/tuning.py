@@ -10,7 +10,7 @@ from typing import Any, Literal, get_args, overload
 from gblend.api.gpus import with_gpu_resources
 from gblend.api.search_conclusion import Conclusion
 from gblend.api.search_result import SearchResult
-from gblend.api.settings import hardware_of_run, resolve_compute, resolve_config, resolve_settings
+from gblend.api.settings import hardware_of_run, resolve_compute, resolve_settings
 from gblend.api.unused_warnings import warn_of_unused_in_search
 from gblend.config import BlendConfig, ComputeConfig, TrainConfig
 from gblend.config.custom_code import name_of, require_importable
@@ -125,7 +125,8 @@ def tune(  # pyright: ignore[reportInconsistentOverload]
         if of_run := hardware_of_run(stored, compute):
             changes = {name: value for name, value in config.changes.items() if name not in of_run}
             config = replace(config, changes=changes, stored=stored)
-    plain = resolve_config(replace(config.recipe, init=""), data=data, out=out)
+    unchanged = replace(config.recipe, init="")
+    plain = resolve_settings(unchanged, data=data, out=out, compute=ComputeConfig(), checks_inputs=False).config
     if compute.in_process:
         raise InputError("in_process: the trials of a search need Ray's workers; debug with `fit` or `compare`")
     if compute.workers is None:

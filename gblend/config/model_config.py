@@ -231,7 +231,9 @@ class ModelConfig:
         default="random", metadata=roles(Role.LATER | Role.NOT_INHERITED)
     )
     """``regression`` fits the last layer of every head on the frozen encoders before the first step, also of a loaded
-    head. A ``random`` head distorts pre-trained features while it learns (Kumar et al., ICLR 2022)."""
+    head. A ``random`` head distorts pre-trained features while it learns (Kumar et al., ICLR 2022).
+    With fitted heads, pre-trained encoders keep their BatchNorm statistics, and a run never ends below epoch 0 on val.
+    """
 
     def __post_init__(self) -> None:
         positive = ("visual_width", "visual_grid", "audio_width", "tensor_width", "fused_hidden")

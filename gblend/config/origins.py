@@ -18,6 +18,7 @@ class Origin(Enum):
     DATASET = "the dataset"
     SOURCE = "--init"
     WEIGHTS = "--model.visual-weights"
+    ENCODER = "the pre-trained encoder"
     SCHEDULE = "--schedule"
     HARDWARE = "--gpus"
     USER = "your settings"

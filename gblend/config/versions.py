@@ -8,6 +8,8 @@
     4   ``ogm-ge`` and ``mmpareto`` follow their authors' code, and ``train`` defaults to ``equal``
     5   ``paper-r3d50`` pools after the stem of its visual encoders, and ``init`` brings no augmentation;
         ``blend.encoder_rates`` also applies above the fusion ``mid``
+    6   fitted heads keep their features in training, and their model may be the one that a run keeps; the forward pass
+        decides the last blocks; windows suit the encoders; other heads stand in for a fused head that lacks a modality
 
 When a default changes what is trained, raise `VERSION` and add the former value to `former_defaults`.
 """
@@ -19,7 +21,10 @@ from gblend.config.settings import Settings, flatten_settings, nest_settings
 from gblend.errors import InputError
 from gblend.storage.urls import without_signatures
 
-VERSION = 5
+VERSION = 6
+
+FITTED_START = 6
+"""First version with the changes that are listed for it above. No setting has their former behavior."""
 
 VERSION_KEY = "settings_version"
 

@@ -24,7 +24,7 @@ from torch import Tensor
 from gblend.config.custom_code import import_callable
 from gblend.embedding.sentence_model import SentenceModel, UnsupportedModuleError, load_sentence_model, pooling_of
 from gblend.errors import InputError
-from gblend.networks.backbones.backbone import clear_unused, no_weights, one_line, used_by
+from gblend.networks.backbones.backbone import clear_unused, no_weights, one_line, used_by, with_gradients
 from gblend.networks.backbones.from_transformers import import_transformers, load_model, quiet_transformers
 from gblend.networks.backbones.hub import TOKENIZER, WEIGHTS, from_pretrained, local_folder
 from gblend.networks.backbones.identity import Identity, identify
@@ -87,6 +87,7 @@ def load_text_encoder(name: str, *, device: torch.device, stored: Collection[str
     return TextEncoder(name=name, network=network, identity=identify(network, name))
 
 
+@with_gradients
 @quiet_transformers()
 def _load_transformers(name: str, model: str, device: torch.device, stored: Collection[str]) -> TextEncoder:
     transformers = import_transformers()

@@ -48,6 +48,10 @@ class ProbeTask:
     """Number of workers of the run, and of every group that trains a probe."""
     pretrained: tuple[str, ...] = ()
     """Modalities whose encoders are fine-tuned."""
+    frozen: frozenset[str] = frozenset()
+    """Names of the parameters that the run does not train."""
+    keeps_measured_features: bool = False
+    """`BlendModel.keeps_measured_features` of the run."""
 
     @property
     def name(self) -> str:
@@ -198,6 +202,8 @@ class Probes:
             checkpoint={name: values.detach().cpu() for name, values in self.model.state_dict().items()},
             workers=distributed.world_size(),
             pretrained=self.model.pretrained_modalities,
+            frozen=frozenset(name for name, each in self.model.named_parameters() if not each.requires_grad),
+            keeps_measured_features=self.model.keeps_measured_features,
         )
 
     def _collect_spread_probes(self, after_epoch: Callable[[], object] | None) -> None:
@@ -264,6 +270,10 @@ def run_probe(task: ProbeTask, branch: str, data: RunData, *, device: torch.devi
     )
     model.load_state_dict(task.checkpoint)
     model.fine_tune(task.pretrained, config.model.encoders)
+    for name, parameter in model.named_parameters():
+        parameter.requires_grad_(name not in task.frozen)
+    if task.keeps_measured_features:
+        model.keep_measured_features()
     alone = model.branch(branch).to(device)
     prepare_for_training(alone, config, compute)
     probes = Probes(model=alone, data=data, config=config, epoch_range=task.epoch_range, seed=task.seed)

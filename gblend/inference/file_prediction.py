@@ -18,7 +18,7 @@ from gblend.inference.feature_prediction import FeatureClip, predict_features
 from gblend.inference.file_decoding import FileDecoder
 from gblend.inference.file_reading import DecodedSource, read_file, read_one_by_one
 from gblend.inference.loaded_model import LoadedModel
-from gblend.inference.muted_audio import audio_notes
+from gblend.inference.muted_audio import NEEDS_AUDIO, audio_notes
 from gblend.inference.prediction import Prediction, prediction_of
 from gblend.inference.sources import Source
 from gblend.pipelines.decoding.clip_types import (
@@ -43,6 +43,7 @@ COUNTED_NOTES = {
     "no-speech": NO_SPEECH,
     "silent-audio": "the audio is silent",
     "without-audio": "there is no audio to read, so the other modalities predict",
+    "needs-audio": f"{NEEDS_AUDIO}; train with --modality-dropout 0.3, or with a method that has a head per modality",
 }
 TOO_LONG = "the clip lasts longer than {:g} s; add --stride-s 1, or raise --limits.max-duration-s"
 

@@ -15,7 +15,7 @@ from gblend.schemas.heads import branch_of, head_name, task_key_of
 LONG_CLIP = "longer than the training clips"
 """Start of the note on a clip that was cut into windows."""
 
-NoteKind = Literal["long-clip", "no-speech", "silent-audio", "without-audio"]
+NoteKind = Literal["long-clip", "no-speech", "silent-audio", "without-audio", "needs-audio"]
 
 
 THRESHOLD = 0.5

@@ -52,10 +52,11 @@ def make_encoder(
     *,
     shape: tuple[int, ...] | None = None,
     architecture: Tensor | None = None,
+    traces: bool = True,
 ) -> Trunk | PretrainedEncoder | CustomEncoder | TensorEncoder | PooledMlp | TemporalPooling:
     """Create the encoder of a modality. A custom tensor needs the shape of a clip's input, channels first.
 
-    For ``architecture``, see `make_pretrained_encoder`.
+    For ``architecture`` and ``traces``, see `make_pretrained_encoder`.
     """
     custom_path = config.encoders.paths().get(modality)
     if shape is not None:
@@ -67,7 +68,9 @@ def make_encoder(
             f"unknown modality {modality!r}; allowed: {', '.join(DIMS)}, and tensors of your own: give their shape"
         )
     if modality in config.encoders.pretrained():
-        return make_pretrained_encoder(modality, config.encoders, in_channels=channels, architecture=architecture)
+        return make_pretrained_encoder(
+            modality, config.encoders, in_channels=channels, architecture=architecture, traces=traces
+        )
     if custom_path is not None:
         return _custom_encoder(f"model.encoders.{modality} ({custom_path})", custom_path, channels)
     if shape is not None:

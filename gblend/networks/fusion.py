@@ -10,7 +10,7 @@
 
 The paper compares all of them but ``tokens`` (Fig. 1, Table 4), and does not describe them. The docstrings below say
 which layer, sizes and alignment we chose. Two or more modalities can be fused, with vectors of different lengths. A
-modality that a clip lacks arrives as zeros.
+modality that a clip lacks arrives as zeros (but see `FillingFusion`).
 """
 
 import inspect
@@ -24,20 +24,49 @@ from gblend.config import ModelConfig
 from gblend.config.custom_code import import_callable
 from gblend.errors import InputError
 
+FEATURE_MEANS = "feature_means"
+"""Name of the buffer of a `FillingFusion`."""
 
-class Concat(nn.Module):
-    """Concatenation of feature vectors."""
+
+class FillingFusion(nn.Module):
+    """A fusion of vectors that can put the mean features of a modality in the place of its zeros.
+
+    A fitted head needs that. Its weights are large, because features vary little around their mean, and zeros are many
+    standard deviations away. Without `set_means`, the zeros stay.
+    """
+
+    feature_means: Tensor | None
 
     def __init__(self, dims: Sequence[int]) -> None:
         super().__init__()
+        self.dims = list(dims)
+        self.register_buffer(FEATURE_MEANS, None)
+
+    def set_means(self, means: Tensor | None = None) -> None:
+        """Keep the means of all modalities, side by side. None makes room for them in the state dict."""
+        self.feature_means = torch.zeros(sum(self.dims)) if means is None else means.clone()
+
+    def filled(self, features: Sequence[Tensor]) -> list[Tensor]:
+        """Return the features, with the means in the rows of zeros."""
+        if self.feature_means is None:
+            return list(features)
+        pairs = zip(features, self.feature_means.split(self.dims), strict=True)
+        return [torch.where((x != 0).any(dim=1, keepdim=True), x, mean.to(x.dtype)) for x, mean in pairs]
+
+
+class Concat(FillingFusion):
+    """Concatenation of feature vectors."""
+
+    def __init__(self, dims: Sequence[int]) -> None:
+        super().__init__(dims)
         self.output_dim = sum(dims)
 
     def forward(self, features: Sequence[Tensor]) -> Tensor:
         """Map (batch, dim) per modality to (batch, sum of dims)."""
-        return torch.cat(list(features), dim=1)
+        return torch.cat(self.filled(features), dim=1)
 
 
-class SqueezeGate(nn.Module):
+class SqueezeGate(FillingFusion):
     """Squeeze-and-excitation gate on the concatenation z: z * sigmoid(W2 relu(W1 z)).
 
     W1 reduces the length by the factor ``reduction``. The paper does not say where the gate is. We put it after the
@@ -45,7 +74,7 @@ class SqueezeGate(nn.Module):
     """
 
     def __init__(self, dims: Sequence[int], *, reduction: int) -> None:
-        super().__init__()
+        super().__init__(dims)
         self.output_dim = sum(dims)
         hidden = max(1, self.output_dim // reduction)
         self.excite = nn.Sequential(
@@ -54,11 +83,11 @@ class SqueezeGate(nn.Module):
 
     def forward(self, features: Sequence[Tensor]) -> Tensor:
         """Map (batch, dim) per modality to (batch, sum of dims)."""
-        joined = torch.cat(list(features), dim=1)
+        joined = torch.cat(self.filled(features), dim=1)
         return joined * self.excite(joined)
 
 
-class NonLocalGate(nn.Module):
+class NonLocalGate(FillingFusion):
     """Non-local block over the modalities: x_i + W_i sum over j of softmax_j(q_i . k_j) v_j, concatenated.
 
     The paper does not say at which layer the block is and what its positions are. We put it after the trunks and use
@@ -69,7 +98,7 @@ class NonLocalGate(nn.Module):
     """
 
     def __init__(self, dims: Sequence[int], *, reduction: int) -> None:
-        super().__init__()
+        super().__init__(dims)
         self.output_dim = sum(dims)
         self._width = max(1, max(dims) // reduction)
         self.query, self.key, self.value = (
@@ -81,6 +110,7 @@ class NonLocalGate(nn.Module):
 
     def forward(self, features: Sequence[Tensor]) -> Tensor:
         """Map (batch, dim) per modality to (batch, sum of dims)."""
+        features = self.filled(features)
         q, k, v = (
             torch.stack([layer(x) for layer, x in zip(layers, features, strict=True)], dim=1)
             for layers in (self.query, self.key, self.value)
@@ -90,7 +120,7 @@ class NonLocalGate(nn.Module):
         return torch.cat([x + y for x, y in zip(features, added, strict=True)], dim=1)
 
 
-class LowRank(nn.Module):
+class LowRank(FillingFusion):
     """Low-rank multimodal fusion: sum over r of the product over modalities of W_m^r [x_m; 1], plus a bias.
 
     This equals a full weight tensor of rank ``rank`` that is applied to the outer product of all [x_m; 1], which
@@ -99,7 +129,7 @@ class LowRank(nn.Module):
     """
 
     def __init__(self, dims: Sequence[int], *, output_dim: int, rank: int) -> None:
-        super().__init__()
+        super().__init__(dims)
         self.output_dim = output_dim
         self.factors = nn.ParameterList(nn.Parameter(torch.empty(rank, dim + 1, output_dim)) for dim in dims)
         self.bias = nn.Parameter(torch.zeros(output_dim))
@@ -109,7 +139,7 @@ class LowRank(nn.Module):
     def forward(self, features: Sequence[Tensor]) -> Tensor:
         """Map (batch, dim) per modality to (batch, output_dim)."""
         product: Tensor | None = None
-        for x, factor in zip(features, self.factors, strict=True):
+        for x, factor in zip(self.filled(features), self.factors, strict=True):
             term = torch.einsum("bi,rio->bro", F.pad(x, (0, 1), value=1.0), factor)
             product = term if product is None else product * term
         assert product is not None

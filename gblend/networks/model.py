@@ -21,14 +21,31 @@ from torch._functorch import config as aot_autograd_config
 
 from gblend.config import EncodersConfig, ModelConfig
 from gblend.config.model_config import FINE_TUNING
+from gblend.config.versions import FITTED_START, VERSION
 from gblend.errors import InputError
-from gblend.networks.backbones.encoder import FINE_TUNED, PretrainedEncoder, freeze, is_pretrained
+from gblend.networks.backbones.encoder import (
+    AS_MEASURED,
+    FINE_TUNED,
+    PretrainedEncoder,
+    freeze,
+    is_pretrained,
+    train_as_measured,
+)
+from gblend.networks.backbones.forward_order import forward_order
 from gblend.networks.batch_norm import must_call
 from gblend.networks.encoders import DIMS, make_encoder
-from gblend.networks.fusion import LATE_FUSIONS, Concat, MidConcat, fused_head, make_late_fusion
+from gblend.networks.fusion import (
+    FEATURE_MEANS,
+    LATE_FUSIONS,
+    Concat,
+    FillingFusion,
+    MidConcat,
+    fused_head,
+    make_late_fusion,
+)
 from gblend.networks.resnet import Trunk
 from gblend.networks.resnet3d import last_stages
-from gblend.schemas.heads import FUSED, head_name, head_names
+from gblend.schemas.heads import FUSED, branch_of, head_name, head_names
 
 RECOMPILE_LIMIT = 64
 """How often PyTorch may compile the same code before it gives up. The trunks of all modalities share their code, and
@@ -93,6 +110,8 @@ class BlendModel(nn.Module):
         """
         self.experts = nn.ModuleDict()
         """Models of single modalities that predict together with the fused head (`add_experts`)."""
+        self.stand_in_without: tuple[str, ...] = ()
+        """Modalities without which the heads of a clip's other modalities replace the fused head (`with_stand_in`)."""
         outputs = len([*next(iter(heads.values())).parameters()][-1])  # length of the last bias
         self.classes = dict(classes or {"": outputs})
         assert sum(self.classes.values()) == outputs
@@ -137,7 +156,44 @@ class BlendModel(nn.Module):
             Per head, float (batch, classes of its task).
         """
         read = self.read(inputs, present, fused, before_fusion)
-        return self.split_by_task({name: self.heads[name](values) for name, values in read})
+        outputs = {name: self.heads[name](values) for name, values in read}
+        return self.split_by_task(self.with_stand_in(outputs, present))
+
+    def train(self, mode: bool = True) -> "BlendModel":
+        """Set the mode of all parts, except for what `keep_measured_features` has excluded."""
+        super().train(mode)
+        for encoder in self.encoders.values():
+            if mode and hasattr(encoder, AS_MEASURED):
+                train_as_measured(encoder)
+        return self
+
+    def keep_measured_features(self) -> None:
+        """Let the pre-trained encoders train on the features of eval mode, which are those that heads are fitted on."""
+        for name in self.pretrained_modalities:
+            setattr(self.encoders[name], AS_MEASURED, True)
+
+    @property
+    def keeps_measured_features(self) -> bool:
+        """Whether `keep_measured_features` applies to an encoder."""
+        return any(hasattr(encoder, AS_MEASURED) for encoder in self.encoders.values())
+
+    def let_heads_stand_in(self, without: Collection[str], *, untrained: Collection[str] = ()) -> None:
+        """Set ``stand_in_without``, if every modality has a head and none of these is among the ``untrained`` heads."""
+        trained = set(self.heads) - {branch_of(head) for head in untrained}
+        self.stand_in_without = tuple(without) if FUSED in self.heads and trained >= set(self.encoders) else ()
+
+    def with_stand_in(self, outputs: dict[str, Tensor], present: Mapping[str, Tensor] | None) -> dict[str, Tensor]:
+        """Return the logits by branch, with other fused logits for the clips that lack one of ``stand_in_without``.
+
+        These are the mean logits of the heads of the modalities that the clip has.
+        """
+        if present is None or not self.stand_in_without:
+            return outputs
+        has = {name: present[name].to(outputs[FUSED].device, non_blocking=True)[:, None] for name in self.encoders}
+        total = torch.stack([torch.where(mask, outputs[name], 0.0) for name, mask in has.items()]).sum(dim=0)
+        count = torch.stack([*has.values()]).sum(dim=0).clamp(min=1)
+        is_known = torch.stack([has[name] for name in self.stand_in_without]).all(dim=0)
+        return outputs | {FUSED: torch.where(is_known, outputs[FUSED], total / count)}
 
     def read(
         self,
@@ -181,11 +237,19 @@ class BlendModel(nn.Module):
         start, end = cast(Trunk, self.encoders[modality]), cast(Trunk, self.ends[modality])
         return nn.ModuleDict({"stem": start.stem, "stages": nn.Sequential(*start.stages, *end.stages)})
 
-    def fine_tune(self, modalities: Collection[str], config: EncodersConfig) -> None:
-        """Treat some encoders as pre-trained: freeze what is not trained, and give the rest its own learning rate."""
+    def fine_tune(
+        self, modalities: Collection[str], config: EncodersConfig, examples: Mapping[str, Tensor] | None = None
+    ) -> None:
+        """Treat some encoders as pre-trained: freeze what is not trained, and give the rest its own learning rate.
+
+        ``examples`` are inputs of the encoders whose layers may not be registered in the order of the forward pass.
+        """
         for name in modalities:
             if not is_pretrained(self.encoders[name]):
-                freeze(self.whole_encoder(name), config.trained, last_blocks=config.last_blocks, name=name)
+                encoder, order = self.whole_encoder(name), None
+                if examples and name in examples and config.trained == "last-blocks":
+                    order = forward_order(encoder, examples[name])
+                freeze(encoder, config.trained, last_blocks=config.last_blocks, name=name, order=order)
                 for parts in (self.encoders, self.ends):
                     if name in parts:
                         setattr(parts[name], FINE_TUNED, True)
@@ -353,6 +417,7 @@ def make_model(
     shapes: Mapping[str, tuple[int, ...]] | None = None,
     stored: Mapping[str, Tensor] | None = None,
     architectures: Mapping[str, Tensor] | None = None,
+    settings_version: int = VERSION,
 ) -> BlendModel:
     """Create the joint model. The seed and pre-trained weights alone decide its parameters (phi^0 in the paper).
 
@@ -365,6 +430,7 @@ def make_model(
         stored: State of a model with the same settings, which the caller loads afterwards. Pre-trained encoders are
             then made without their weights, so nothing is downloaded.
         architectures: The same for the pre-trained encoders of some modalities: the extra state of each.
+        settings_version: That of a run that an earlier release has begun (`gblend.config.versions`).
 
     Raises:
         InputError: There is no modality, one comes twice or has no encoder, weights do not fit, or the fusion is not
@@ -381,6 +447,7 @@ def make_model(
         )
     per_task = {"": classes} if isinstance(classes, int) else dict(classes)
     outputs = sum(per_task.values())
+    is_new = stored is None and settings_version >= FITTED_START
     with torch.random.fork_rng(devices=[]):
         torch.default_generator.manual_seed(seed)  # torch.manual_seed would also seed all CUDA devices
         encoders = {
@@ -389,6 +456,7 @@ def make_model(
                 config,
                 shape=custom_shapes.get(name),
                 architecture=(stored or {}).get(f"encoders.{name}._extra_state", (architectures or {}).get(name)),
+                traces=is_new,
             )
             for name in modalities
         }
@@ -408,6 +476,9 @@ def make_model(
             starts, ends = encoders, {}
             fusion = make_late_fusion([encoder.output_dim for encoder in encoders.values()], config)
         heads[FUSED] = fused_head(cast(int, fusion.output_dim), outputs, config)
+    has_means = (is_new and config.head_init == "regression") or f"fusion.{FEATURE_MEANS}" in (stored or {})
+    if has_means and isinstance(fusion, FillingFusion):
+        fusion.set_means()
     model = BlendModel(encoders=starts, heads=heads, classes=per_task, fusion=fusion, ends=ends)
     if config.fine_tunes_loaded:
         model.fine_tune(config.with_weight_file(modalities), config.encoders)

@@ -2,19 +2,22 @@
 
 from collections.abc import Iterable, Mapping
 from dataclasses import dataclass
+from typing import cast
 
 import torch
 from torch import Tensor, nn
 
 from gblend.networks.average import BothLogits
 from gblend.networks.backbones.encoder import EXTRA_STATE
+from gblend.networks.fusion import FEATURE_MEANS, FillingFusion
 from gblend.networks.model import AddedLogits, BlendModel
 from gblend.networks.resnet3d import RENORMALIZATION
 from gblend.schemas import Task
 from gblend.schemas.heads import FUSED
 
-DERIVED = (EXTRA_STATE, "segments")
-"""Entries of a state dict that follow from the architecture, or from the length of the sequences that are pooled."""
+DERIVED = (EXTRA_STATE, "segments", FEATURE_MEANS)
+"""Entries of a state dict that follow from the architecture, from the length of the sequences that are pooled, or from
+the features. They do not decide whether a layer fits."""
 
 
 @dataclass(frozen=True, kw_only=True, slots=True)
@@ -54,6 +57,8 @@ def transfer(model: BlendModel, source: BlendModel, *, modalities: Iterable[str]
         assert model.fusion is not None
         assert fusion is not None
         if type(fusion) is type(model.fusion) and copy_fitting(model.fusion, fusion) == 1:
+            if isinstance(fusion, FillingFusion) and fusion.feature_means is not None:
+                cast(FillingFusion, model.fusion).set_means(fusion.feature_means)
             heads += [FUSED] * _copy_head(
                 model.heads[FUSED], head.head if isinstance(head, AddedLogits) else head, rows
             )

@@ -171,7 +171,8 @@ def final_settings(run: FinishedRun, data: str) -> dict[str, Any]:
     settings = {**with_defaults(run.config), ANNOTATIONS_FILE: "", PREDICT_BY: run.result.predict_by, "fold": ""}
     info = find_dataset_info(data)
     if settings["patience"] and info is not None and "val" not in info.splits:  # Only the folds had a val.
-        epochs = run.result.kept_epoch or run.result.epochs
+        kept = run.result.kept_epoch
+        epochs = run.result.epochs if kept is None else max(kept, 1)  # A run cannot end at epoch 0.
         later = [change for change in settings["later"] if parse_change(change).epoch < epochs]
         settings |= {"patience": 0, "epochs": epochs, "later": later}
     alone, method = modality_of_row(name_in_row(run.result.method)), method_of_row(run.result.method)

@@ -20,6 +20,8 @@ and ``dataset_location.py`` recognize a run and its dataset.
 that model with several views, for ``evaluation_files.py``. ``learning_check.py`` warns of a run that does not learn.
 ``seen_clips.py`` records a run's training clips, and ``leaks.py`` writes the notes on leaked clips.
 ``last_checkpoint.py`` makes an unfinished run usable. ``average_trainer.py`` trains ``linear+equal``.
+``head_regression.py`` fits the heads of epoch 0, and ``trained_layers.py`` names the layers that train after it.
+``missing_modalities.py`` finds what a fused head cannot do without.
 ``unused_settings.py`` finds the settings that no run of a job uses.
 `gblend.estimation` describes how a loss weight is estimated.
 """

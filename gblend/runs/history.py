@@ -1,7 +1,7 @@
 """Measures a run before training and after every epoch, and keeps the losses and records."""
 
-from collections.abc import Iterable
-from dataclasses import replace
+from collections.abc import Iterable, Iterator, Mapping
+from contextlib import contextmanager, nullcontext
 
 from gblend.config import TrainConfig
 from gblend.data.run_data import RunData
@@ -19,7 +19,17 @@ from gblend.training.train_state import State
 class RunHistory:
     """The measurements of one model by epoch. On several workers, all of them call its methods together."""
 
-    def __init__(self, model: BlendModel, data: RunData, config: TrainConfig, method: Method) -> None:
+    def __init__(
+        self,
+        model: BlendModel,
+        data: RunData,
+        config: TrainConfig,
+        method: Method,
+        *,
+        needed_modalities: tuple[str, ...] = (),
+    ) -> None:
+        self.needed_modalities = needed_modalities
+        """Modalities that the fused head has not learned to do without (`gblend.runs.missing_modalities`)."""
         self._model, self._data, self._config, self._method = model, data, config, method
         self._metric, self._learning = chosen_metric(config.to_json()), LearningCheck(data)
         self.records: list[EpochRecord] = []
@@ -28,10 +38,13 @@ class RunHistory:
         """The snapshots as they are saved. Both share their memory."""
 
     def measure(
-        self, epoch: int, weights: dict[str, float], learning_rate: float, values: dict[str, float]
+        self, epoch: int, weights: dict[str, float], learning_rate: float, values: dict[str, float], *, scores_val: bool
     ) -> EpochRecord:
         """Measure the model after an epoch with these loss weights, and return the new record."""
-        snapshot = take_snapshot(self._model, self._data, self._config.loss, metric=self._metric)
+        untrained = self._untrained_by([*(record.weights for record in self.records), weights])
+        # O and G are those of the fused head itself, as in its probes.
+        with nullcontext() if self._method.estimates_weights else self._standing_in(untrained):
+            snapshot = take_snapshot(self._model, self._data, self._config.loss, metric=self._metric)
         self._add_snapshot(snapshot)
         record = EpochRecord(
             epoch=epoch,
@@ -39,12 +52,11 @@ class RunHistory:
             heldout={head: losses.score() for head, losses in snapshot.heldout.items()},
             weights=weights,
             learning_rate=learning_rate,
+            val=self.score_main_predictor("val", untrained) if scores_val else None,
             values=values,
         )
-        self.records.append(record)  # Before val is scored, because its weights tell which heads are trained.
-        if self._config.patience > 0 and epoch > 0:
-            self.records[-1] = replace(record, val=self.score_main_predictor("val", self.untrained_heads()))
-        return self.records[-1]
+        self.records.append(record)
+        return record
 
     def restore(self, records: Iterable[EpochRecord], snapshot_states: Iterable[State]) -> None:
         """Replace all measurements by saved ones."""
@@ -57,7 +69,8 @@ class RunHistory:
         """Score the model on one split as runs are compared, without its untrained heads."""
         model, metric = self._model, self._metric
         predictor = main_predictor(self._config.predict_by, model.head_names, untrained)
-        score = score_split(model, self._data, split=split, predictor=predictor, untrained=untrained, metric=metric)
+        with self._standing_in(untrained):
+            score = score_split(model, self._data, split=split, predictor=predictor, untrained=untrained, metric=metric)
         return measured_by(score, metric)
 
     def untrained_heads(self, last_epoch: int | None = None) -> tuple[str, ...]:
@@ -66,9 +79,15 @@ class RunHistory:
         Heads that come from unimodal runs are not among them, nor those whose parameters all belong to trained heads of
         the same task.
         """
+        return self._untrained_by(
+            each.weights for each in self.records if last_epoch is None or each.epoch <= last_epoch
+        )
+
+    def _untrained_by(self, weights_by_epoch: Iterable[Mapping[str, float]]) -> tuple[str, ...]:
         model = self._model
-        records = [record for record in self.records if last_epoch is None or record.epoch <= last_epoch]
-        trained = {head for record in records for head, weight in record.weights.items() if weight > 0.0}
+        trained = {head for weights in weights_by_epoch for head, weight in weights.items() if weight > 0.0}
+        if not trained and self._config.model.head_init == "regression":
+            return ()
         if self._method.starts_from_unimodal(self._config):
             trained |= {head for head in model.head_names if branch_of(head) != FUSED}
 
@@ -83,6 +102,15 @@ class RunHistory:
     def learning_warning(self, epoch: int) -> str:
         """Describe that the model was no better than guessing after an epoch; empty if it was."""
         return self._learning.warning(self.records[epoch], self.snapshots[epoch].heldout)
+
+    @contextmanager
+    def _standing_in(self, untrained: tuple[str, ...]) -> Iterator[None]:
+        """Let the model predict as it will once it is stored. Training steps and hooks get the fused head itself."""
+        self._model.let_heads_stand_in(self.needed_modalities, untrained=untrained)
+        try:
+            yield
+        finally:
+            self._model.let_heads_stand_in(())
 
     def _add_snapshot(self, snapshot: LossSnapshot) -> None:
         self.snapshot_states.append(snapshots_to_state([snapshot]))

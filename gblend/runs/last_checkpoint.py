@@ -18,7 +18,7 @@ import torch
 
 from gblend.config import ComputeConfig, TrainConfig
 from gblend.config.settings import Settings
-from gblend.config.versions import upgrade_settings
+from gblend.config.versions import FITTED_START, upgrade_settings, version_of
 from gblend.data.run_data import load_run_data
 from gblend.data.split import untrained_classes
 from gblend.errors import InputError, StoreError
@@ -74,7 +74,8 @@ def last_checkpoint(directory: str, *, data: str = "", lasting: bool = False) ->
             state = state_to_resume(saved, find_method(spec.method), title=spec.name)
     if state is None and not is_unfinished(directory):
         return directory
-    if state is None or not any(state["lesson.position"]):
+    has_fitted_start = version_of(settings) >= FITTED_START and settings["model"].get("head_init") == "regression"
+    if state is None or not (any(state["lesson.position"]) or has_fitted_start):
         raise InputError(
             f"{directory} holds no {RESULT_FILE} and no checkpoint of a trained model; let it train for an epoch, or "
             "copy the whole directory"
@@ -149,7 +150,9 @@ def _restore(directory: str, settings: Settings, spec: RunSpec, state: State, *,
 def _result(directory: str, trainer: Trainer) -> RunResult:
     data, state, model = trainer.data, trainer.train_state, trainer.final_model
     kept_epoch = trainer.kept_epoch if trainer.has_kept_parameters else None
-    position = replace(state, epoch=kept_epoch or state.epoch).progress_text(0, trainer.config.epochs)
+    position = replace(state, epoch=state.epoch if kept_epoch is None else kept_epoch).progress_text(
+        0, trainer.config.epochs
+    )
     note = f"{directory} has not finished: this is its model after {position}"
     note += ", and its stack has equal weights." if len(model.branches) > 1 else "."
     untrained = untrained_classes(data.tasks, data.class_counts or {})
@@ -171,6 +174,7 @@ def _result(directory: str, trainer: Trainer) -> RunResult:
         seconds=0.0,
         workers=trainer.workers[0],
         kept_epoch=kept_epoch,
+        needed_modalities=trainer.measured.needed_modalities,
         fold=trainer.config.fold,
         notes=data.notes,
         unfinished=note,

@@ -33,14 +33,23 @@ def prepare_trainer(
     """
     method = find_method(spec.method)
     config = method.configure(config.with_settings(unchosen_settings(settings)))
+    version = version_of(settings)
     if isinstance(method, Average):
         state = begin_fit(data, data, config, run_seed=spec.seed, compute=compute, device=device)
         make = AverageTrainer
     else:
-        version = version_of(settings)
         learner, fresh_head = make_learner(
             method, data, config, needed, seed=spec.seed, compute=compute, device=device, settings_version=version
         )
         state, refits = TrainState(learners=[learner]), method.heads == "all" and config.blend.refit_epochs > 0
         make = partial(Trainer, fresh_head=fresh_head if refits else None)
-    return partial(make, data=data, config=config, spec=spec, train_state=state, needed=needed, compute=compute)
+    return partial(
+        make,
+        data=data,
+        config=config,
+        spec=spec,
+        train_state=state,
+        needed=needed,
+        compute=compute,
+        settings_version=version,
+    )

@@ -23,6 +23,7 @@ from gblend.methods import RunSpec, check_methods, find_method, needed_runs, wit
 from gblend.methods.own_settings import with_own_settings
 from gblend.methods.planning import needing_holdout
 from gblend.networks.backbones.audio_from_transformers import AudioFeatures
+from gblend.networks.backbones.encoder import PretrainedEncoder
 from gblend.networks.prepare import prepare_for_training, require_audio_rate
 from gblend.runs.checkpoints import delete_checkpoints, require_workers, saved_by
 from gblend.runs.dataset_location import DatasetLocation, read_location, write_location
@@ -312,6 +313,12 @@ def _check_network(
     """Make the model once, so that an invalid one fails before a worker starts."""
     network = start_model(loaded, config, seed=0).model
     require_audio_rate(network, loaded.spec)
+    for modality, encoder in network.encoders.items():
+        if isinstance(encoder, PretrainedEncoder) and encoder.fewest_frames > config.input.frames:
+            logger.warning(
+                f"note: the encoder of {modality} reads {encoder.fewest_frames} frames, so the {config.input.frames} "
+                f"of a window are repeated, which hides motion; a new run needs --input.frames {encoder.fewest_frames}"
+            )
     trains_encoders = any(each.requires_grad for each in network.encoders.parameters())
     for name in () if trains_encoders else dict.fromkeys(methods):
         if find_method(name).changes_only_encoders and with_own_settings(name, config) == config:

@@ -244,15 +244,15 @@ def with_best_head_by(metric: str, result: RunResult, directory: str, *, missing
     )
 
 
-def best_epoch(history: Sequence[EpochRecord]) -> int:
-    """Return the trained epoch with the best metric; ties go to the lower loss, then to the earlier epoch.
+def best_epoch(history: Sequence[EpochRecord], *, first_epoch: int = 1) -> int:
+    """Return the epoch with the best metric, from ``first_epoch`` on; ties go to the lower loss, then to the earlier.
 
     The metric decides and not the loss, because methods are compared by the metric, and the loss rises long before
     accuracy falls. It is that on val if the run has ``patience``. Otherwise, it is that on V of a run with a single
     branch (``early-stop``): with several tasks, the mean of their metrics and the sum of their losses. The first metric
     of a score counts.
     """
-    trained = with_one_metric([record for record in history if record.epoch > 0])
+    trained = with_one_metric([record for record in history if record.epoch >= first_epoch])
 
     def sort_key(record: EpochRecord) -> tuple[float, float, int]:
         scores = record.heldout.values() if record.val is None else [record.val]

@@ -15,6 +15,7 @@ from typing import Any
 from torch import Tensor
 
 from gblend.config import TrainConfig
+from gblend.config.versions import FITTED_START, VERSION
 from gblend.data.run_data import RunData
 from gblend.estimation.weight_estimator import WeightEstimator
 from gblend.methods import Method, RunSpec
@@ -27,6 +28,7 @@ from gblend.runs.run_scores import best_epoch
 from gblend.runs.step_monitor import StepMonitor
 from gblend.schedule import super_epoch_at
 from gblend.schemas.run import EpochRecord, EstimateRecord, HeadScore, epoch_record
+from gblend.scoring.compared_by import measured_by
 from gblend.storage.documents import field_values
 from gblend.training.loop import EpochRange, begin_refit
 from gblend.training.snapshots import LossSnapshot
@@ -63,6 +65,8 @@ class RunState:
     spec: RunSpec
     train_state: TrainState
     """The model and its optimizer, with the current epoch and step."""
+    settings_version: int = VERSION
+    """That of the release that began the run (`gblend.config.versions`)."""
     fresh_head: Mapping[str, Tensor] | None = None
     """Initial parameters of the fused head that is refitted after the run; None if no head is refitted."""
     started_s: float = field(default_factory=time.monotonic)
@@ -80,9 +84,10 @@ class RunState:
     environments: list[dict[str, str]] = field(default_factory=list)
     """Versions and devices that trained the run, in order."""
     kept_epoch: int | None = None
-    """Best epoch so far, if the run keeps the best one (``patience`` or ``early-stop``)."""
+    """Best epoch so far, if the run keeps the best one (``patience`` or ``early-stop``). With `guards_start`, it
+    is 0 until the last epoch has turned out no worse."""
     kept_parameters: dict[str, Tensor] = field(default_factory=dict)
-    """Parameters and buffers after ``kept_epoch``."""
+    """Parameters and buffers after ``kept_epoch``, on the CPU."""
     has_kept_parameters: bool = False
     """Whether training is over and the parameters of ``kept_epoch`` are restored."""
 
@@ -94,7 +99,29 @@ class RunState:
     @cached_property
     def final_model(self) -> BlendModel:
         """The model to score and to store, once the training has ended."""
+        self.model.let_heads_stand_in(self.measured.needed_modalities, untrained=self.untrained_heads)
         return self.model
+
+    @property
+    def final_epoch(self) -> int:
+        """The epoch of `final_model`, once the training has ended."""
+        return self.train_state.epoch if self.kept_epoch is None else self.kept_epoch
+
+    @property
+    def has_fitted_start(self) -> bool:
+        """Whether the model of epoch 0 has fitted heads, and so counts like that of any other epoch."""
+        is_fitted = self.config.model.head_init == "regression" and not self.method.has_solver
+        return is_fitted and self.settings_version >= FITTED_START
+
+    @property
+    def keeps_best_epoch(self) -> bool:
+        """Whether the run ends with the best of its epochs."""
+        return self.config.patience > 0 or self.method.keeps_best_epoch
+
+    @property
+    def guards_start(self) -> bool:
+        """Whether the run ends with its last epoch, unless that is worse on val than the fitted heads of epoch 0."""
+        return self.has_fitted_start and not self.keeps_best_epoch and "val" in self.data.splits
 
     @property
     def seed(self) -> int:
@@ -235,8 +262,25 @@ class RunState:
         """Keep the parameters if no epoch before was as good."""
         epoch, device = self.history[-1].epoch, next(self.model.parameters()).device
         # Worker 0 decides for all, because rounding may differ between machines.
-        if distributed.broadcast_int(best_epoch(self.history), device=device) == epoch:
-            self.kept_epoch, self.kept_parameters = epoch, copy.deepcopy(self.model.state_dict())
+        best = best_epoch(self.history, first_epoch=0 if self.has_fitted_start else 1)
+        if distributed.broadcast_int(best, device=device) == epoch:
+            state = self.model.state_dict()  # Unlike a plain dictionary, it has the versions of PyTorch's modules.
+            for name, value in state.items():
+                state[name] = value.to("cpu", copy=True) if isinstance(value, Tensor) else copy.deepcopy(value)
+            self.kept_epoch, self.kept_parameters = epoch, state
+
+    def _keep_last_unless_worse(self) -> None:
+        """Let go of the model of epoch 0, unless it has a higher metric on val than that of the last epoch.
+
+        The loss decides nothing here: it rises long before the metric falls.
+        """
+        first, last = self.history[0].val, self.history[-1].val
+        assert first is not None
+        assert last is not None
+        first = measured_by(first, last.metric)  # A stopped run may continue with another ``measure_by``.
+        is_worse = math.isfinite(first.value) and not (last.value >= first.value and math.isfinite(last.loss_nats))
+        if not distributed.broadcast_int(int(is_worse), device=next(self.model.parameters()).device):
+            self.kept_epoch, self.kept_parameters = None, {}
 
     def _return_to_kept_epoch(self) -> None:
         if self.kept_parameters:

@@ -17,6 +17,7 @@ import torch
 
 from gblend.config import ComputeConfig, TrainConfig
 from gblend.config.settings import Settings
+from gblend.config.versions import VERSION_KEY
 from gblend.data.batches import passes_per_epoch
 from gblend.data.run_data import RunData
 from gblend.data.split import untrained_classes
@@ -45,7 +46,14 @@ from gblend.runs.loggers import RunLog, open_log
 from gblend.runs.make_trainer import prepare_trainer
 from gblend.runs.progress import GROUP_SCORES_EVERY_S, ProgressReporter, with_label
 from gblend.runs.recorder import RunRecorder
-from gblend.runs.run_files import finished_run, identifying_settings, read_result, run_settings, settings_to_keep
+from gblend.runs.run_files import (
+    finished_run,
+    identifying_settings,
+    read_result,
+    run_settings,
+    settings_to_keep,
+    version_of_job,
+)
 from gblend.runs.run_scores import RunScores, join_runs, score_run
 from gblend.runs.run_state import read_records
 from gblend.runs.saver import RunSaver
@@ -137,6 +145,7 @@ class Runner:
 
     def _run(self, spec: RunSpec, directory: str, needed: Mapping[str, str]) -> RunResult:
         settings = run_settings(spec, self.config, self.data, self.data_path)
+        settings[VERSION_KEY] = version_of_job(self.group, needed.values())
         finished = finished_run(directory, settings, self.data.checksums)
         # Another node may not have downloaded the weights yet, and so lack their checksum.
         settings = json.loads(
@@ -290,9 +299,14 @@ class Runner:
         borrowed_epochs = sum(other.branch_epochs for other in others)
         passes = 1 if trainer is None else passes_per_epoch(len(self.data.train), trainer.config)
         refitted = trainer is not None and trainer.refitted is not None
-        warning = "" if trainer is None else trainer.learning_warning(trainer.kept_epoch or trainer.train_state.epoch)
+        warning = "" if trainer is None else trainer.learning_warning(trainer.final_epoch)
         if trainer is not None and trainer.train_state.has_diverged:
             warning = divergence_note(spec.name, epoch=trainer.train_state.epoch, kept_epoch=trainer.kept_epoch)
+        elif trainer is not None and trainer.kept_epoch == 0:
+            logger.info(
+                f"{with_label(self.label, f'{spec.method} seed {spec.seed}')} keeps the model of epoch 0, the fitted "
+                "heads, because training has not made it better; try another --optim.learning-rate"
+            )
         untrained = untrained_classes(self.data.tasks, self.data.class_counts or {})
         return RunResult(
             method=spec.method,
@@ -315,6 +329,7 @@ class Runner:
             workers=distributed.world_size(),
             earlier_workers=() if trainer is None else tuple(trainer.workers[:-1]),
             kept_epoch=None if trainer is None else trainer.kept_epoch,
+            needed_modalities=() if trainer is None else trainer.measured.needed_modalities,
             refit_epochs=self.config.blend.refit_epochs if refitted else 0,
             fold=self.config.fold,
             environments=() if trainer is None else tuple(trainer.environments),

@@ -5,13 +5,16 @@ from dataclasses import dataclass, replace
 from gblend.config import TrainConfig
 from gblend.config.roles import Role, names_with
 from gblend.config.settings import setting_differences, setting_of
+from gblend.config.versions import FITTED_START, VERSION
 from gblend.data.run_data import RunData
 from gblend.data.run_dataset_info import RunDatasetInfo
 from gblend.errors import InputError
 from gblend.networks.average import BothLogits
 from gblend.networks.backbones.encoder import PretrainedEncoder
+from gblend.networks.encoders import CustomEncoder
 from gblend.networks.model import BlendModel, make_model
 from gblend.networks.transfer import Transfer, class_rows, transfer
+from gblend.runs.memory_count import empty_inputs
 from gblend.runs.trained_network import TrainedNetwork, load_source
 from gblend.schemas.features import STORED_MODALITIES
 from gblend.schemas.heads import FUSED
@@ -40,11 +43,23 @@ class Start:
     loaded: Transfer = Transfer(encoders=(), partial_encoders=(), heads=())  # noqa: RUF009 - It is frozen.
 
 
-def start_model(data: RunData, config: TrainConfig, *, seed: int) -> Start:
+def start_model(data: RunData, config: TrainConfig, *, seed: int, settings_version: int = VERSION) -> Start:
     """Make the joint model, with all parameters of ``config.init`` that fit.
 
     The seed initializes the other parameters.
     """
+    start = _load_start(data, config, seed=seed, settings_version=settings_version)
+    model, is_current = start.model, settings_version >= FITTED_START
+    if config.model.fine_tunes_loaded:
+        custom = [name for name in start.loaded.encoders if isinstance(model.encoders[name], CustomEncoder)]
+        examples = {name: empty_inputs(data, config)[name] for name in custom} if is_current else None
+        model.fine_tune(start.loaded.encoders, config.model.encoders, examples)
+    if is_current and config.model.head_init == "regression":
+        model.keep_measured_features()
+    return start
+
+
+def _load_start(data: RunData, config: TrainConfig, *, seed: int, settings_version: int) -> Start:
     source = load_source(config.init) if config.init else None
     shared = [] if source is None else _shared_modalities(source, data, config)
     architectures = {
@@ -54,7 +69,13 @@ def start_model(data: RunData, config: TrainConfig, *, seed: int) -> Start:
         if source.config.model.encoders.size_px == config.model.encoders.size_px
     }
     model = make_model(
-        data.modalities, data.classes, config.model, seed=seed, shapes=data.shapes, architectures=architectures
+        data.modalities,
+        data.classes,
+        config.model,
+        seed=seed,
+        shapes=data.shapes,
+        architectures=architectures,
+        settings_version=settings_version,
     )
     start_at_class_frequencies(model, data, config.loss)
     if source is None:
@@ -65,8 +86,6 @@ def start_model(data: RunData, config: TrainConfig, *, seed: int) -> Start:
             f"--init {config.init}: none of its encoders ({', '.join(source.model.modalities)}) fits one of this run "
             f"({', '.join(data.modalities)}); use its modalities, and leave out flags that change the model"
         )
-    if config.model.fine_tunes_loaded:
-        model.fine_tune(loaded.encoders, config.model.encoders)
     return Start(model=model, source=source, loaded=loaded)
 
 

@@ -14,6 +14,7 @@ from typing import Literal
 
 from gblend.config import ComputeConfig
 from gblend.config.settings import config_at, next_change
+from gblend.config.versions import FITTED_START
 from gblend.data.randomness import ALL_RANKS, preserve_random_state, seed_generators, seed_of
 from gblend.errors import InputError
 from gblend.estimation.probes import SubmitProbes
@@ -23,13 +24,15 @@ from gblend.networks.model import BlendModel
 from gblend.process.logs import RUN_NOTES
 from gblend.runs.divergence import DivergenceCheck
 from gblend.runs.former_members import FormerMembers
-from gblend.runs.head_regression import fit_heads
+from gblend.runs.head_regression import estimate_statistics, fit_heads
 from gblend.runs.history import RunHistory
 from gblend.runs.learning_check import first_judged_epoch
+from gblend.runs.missing_modalities import needed_modalities
 from gblend.runs.recorder import RunRecorder
 from gblend.runs.run_state import RunState
 from gblend.runs.saver import RunSaver
 from gblend.runs.step_monitor import StepMonitor
+from gblend.runs.trained_layers import describe_trained_layers
 from gblend.training.loop import RUN_STREAM, EpochRange, continue_refit, train_networks
 
 logger = logging.getLogger(__name__)
@@ -66,8 +69,7 @@ class Trainer(RunState, FormerMembers):
             self._call_after_epoch()  # The run may have stopped between the save and this call.
         while (stage := self.stage) != "scores":
             if stage == "start":
-                self._fit_heads(self.model)
-                self._measure(0, {}, 0.0, {})
+                self._start()
             elif stage == "weights":
                 with self.monitor.timing("probes"):
                     self.weights = self.decide_weights(self.super_epoch)
@@ -123,13 +125,27 @@ class Trainer(RunState, FormerMembers):
             self.recorder.progress.show_weights(super_epoch, weights)
         return weights
 
+    def _start(self) -> None:
+        """Fit the heads if the settings ask for it, and measure the model of epoch 0."""
+        if self.recorder is not None:
+            for line in describe_trained_layers(self.model, self.config.model.encoders):
+                logger.info(f"{self.recorder.progress.title}: {line}")
+        if self.has_fitted_start:
+            with self.monitor.timing("measuring"):
+                estimate_statistics(self.model, self.data, self.config, seed=self.seed)
+        self._fit_heads(self.model)
+        self._measure(0, {}, 0.0, {})
+        if self.has_fitted_start and (self.keeps_best_epoch or self.guards_start):
+            self._keep_best_epoch()
+
     def _fit_heads(self, model: BlendModel) -> None:
         if self.config.model.head_init != "regression":
             return
         if self.recorder is not None:
             logger.info(f"{self.spec.method} seed {self.spec.seed}: fitting the heads on the frozen encoders")
         with self.monitor.timing("measuring"):
-            fit_heads(model, self.data, self.config.loss)
+            # A refitted head is stored without its fusion, so it must read the means of the run's own.
+            fit_heads(model, self.data, self.config.loss, fits_means=model is self.model)
 
     def _train_super_epoch(self, super_epoch: EpochRange) -> None:
         """Train until the super-epoch ends or a setting changes; with ``patience``, train one epoch."""
@@ -158,8 +174,10 @@ class Trainer(RunState, FormerMembers):
         self.divergence.update(self.train_state)
         self._measure(epoch, learner.mean_weights(), learning_rate, learner.values.values())
         if not self.train_state.has_diverged:  # The last finite checkpoint stays.
-            if self.config.patience > 0 or self.method.keeps_best_epoch:
+            if self.keeps_best_epoch:
                 self._keep_best_epoch()
+            elif self.guards_start and self.is_trained:
+                self._keep_last_unless_worse()
             if epoch == super_epoch.end_epoch or self.is_trained:
                 self.weights = None
             self.save()
@@ -168,11 +186,14 @@ class Trainer(RunState, FormerMembers):
             raise _DivergedError
 
     def _measure(self, epoch: int, weights: dict[str, float], learning_rate: float, values: dict[str, float]) -> None:
+        is_model = epoch > 0 or self.has_fitted_start
+        scores_val = is_model and self.config.patience > 0
+        scores_val |= self.guards_start and epoch in (0, self.config.epochs)
         with self.monitor.timing("measuring"):
-            record = self.measured.measure(epoch, dict(weights), learning_rate, values)
+            record = self.measured.measure(epoch, dict(weights), learning_rate, values, scores_val=scores_val)
         if self.recorder is not None:
             self.recorder.write(record)
-            if epoch > 0:
+            if is_model:
                 has_holdout = len(self.data.heldout) > 0 and not self.data.trains_on_heldout
                 self.recorder.progress.show_scores(record, epochs=self.config.epochs, has_holdout=has_holdout)
             if epoch == first_judged_epoch(self.config) and (warning := self.learning_warning(epoch)):
@@ -207,6 +228,8 @@ class Trainer(RunState, FormerMembers):
             self.save()
 
     def _call_after_epoch(self) -> None:
+        if self.guards_start and self.is_trained:
+            self._return_to_kept_epoch()  # The objective of a trial is the score of the model that it stores.
         if self.after_epoch is not None:
             with self.monitor.timing("measuring"):
                 self.after_epoch(self)
@@ -223,7 +246,9 @@ class Trainer(RunState, FormerMembers):
 
     def __post_init__(self) -> None:
         self.method, recorder = find_method(self.spec.method), self.recorder
-        self.measured = RunHistory(self.model, self.data, self.config, self.method)
+        needed = needed_modalities(self.model, self.data, self.config, self.method)
+        needed = needed if self.settings_version >= FITTED_START else ()
+        self.measured = RunHistory(self.model, self.data, self.config, self.method, needed_modalities=needed)
         self.monitor = StepMonitor(
             every=self.compute.log_every,
             micro_batches=self.config.micro_batches,

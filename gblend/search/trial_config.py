@@ -19,12 +19,13 @@ from gblend.errors import InputError
 from gblend.methods import MethodLike, find_method, method_name
 from gblend.methods.average import Average
 from gblend.methods.own_settings import split_settings
+from gblend.schemas.run import SEARCH_FILE
 from gblend.search.upgrades import upgrade_schedule
 from gblend.storage.documents import read_optional, write_json
 from gblend.storage.files import exists, read_bytes
 from gblend.storage.urls import hide_signature
 
-SEARCH_FILE, BEST_FILE, CHEAPEST_FILE = "search.json", "best.json", "cheapest.json"
+BEST_FILE, CHEAPEST_FILE = "best.json", "cheapest.json"
 
 FORMAT = 1
 """Version of the format of ``best.json``."""

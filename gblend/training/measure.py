@@ -218,7 +218,7 @@ def logits_with_refit(
         outputs[name] = model.heads[name](values)
         if name == FUSED:
             outputs[REFIT] = refitted_head(values)
-    return model.split_by_task(outputs)
+    return model.split_by_task(model.with_stand_in(outputs, present))
 
 
 @dataclass(frozen=True, kw_only=True, slots=True)

@@ -48,16 +48,12 @@ class ActiveLearner:
     def begin(
         cls, learner: Learner, network: torch.nn.Module, entropy: tuple[int, ...], states: list[Tensor]
     ) -> "ActiveLearner":
-        """Set the model to training mode, but parts with only frozen parameters to eval mode.
+        """Set the modes of the model for training (`set_modes`).
 
         Restore the generators from the result of `generators`, or seed them with ``entropy`` if there is none. They
         are also seeded if another kind of device has saved the states: CPUs and GPUs have different generators.
         """
-        network.train()
-        for part in learner.model.modules():
-            parameters = list(part.parameters())
-            if parameters and not any(parameter.requires_grad for parameter in parameters):
-                part.eval()
+        set_modes(network)
         device = next(learner.model.parameters()).device
         noise = torch.Generator(device).manual_seed(seed_of((*entropy, ALL_RANKS)))
         if states and states[0].shape != noise.get_state().shape:
@@ -71,6 +67,15 @@ class ActiveLearner:
     def generators(self) -> list[Tensor]:
         """Return the states of all random generators after a step."""
         return [self.noise.get_state(), *self.randomness.states]
+
+
+def set_modes(network: torch.nn.Module) -> None:
+    """Set a model to training mode, but parts with only frozen parameters to eval mode."""
+    network.train()
+    for part in network.modules():
+        parameters = list(part.parameters())
+        if parameters and not any(parameter.requires_grad for parameter in parameters):
+            part.eval()
 
 
 def train_step(

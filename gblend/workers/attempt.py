@@ -1,14 +1,15 @@
 """An attempt at a task on a cluster: its node must have the driver's inputs, and it writes until it is given up."""
 
+import os
 from collections.abc import Iterator, Sequence
-from contextlib import contextmanager
+from contextlib import contextmanager, suppress
 from dataclasses import dataclass
 from typing import Any
 
 from gblend.config import ComputeConfig
 from gblend.pipelines.node_expectations import expect_job, expect_packages
 from gblend.process.durations import Report
-from gblend.process.node_check import Expectation
+from gblend.process.node_check import Expectation, find_mismatch
 from gblend.storage.files import writing_as
 from gblend.storage.outputs import claim_of, find_claim, new_owner
 from gblend.workers.task_expectations import expect_inputs
@@ -26,6 +27,17 @@ class Attempt:
     expectations: Sequence[Expectation]
     owner: str | None
     """Its owner file (`gblend.storage.outputs`); None if it writes to no claimed directory."""
+    working_directory: str = ""
+    """That of the driver, in which the relative paths of models and weights begin."""
+
+    def prepare_node(self) -> str | None:
+        """Enter the driver's working directory if this node has it, and return the first expectation that is not met.
+
+        Ray Train starts its workers in a temporary directory.
+        """
+        with suppress(OSError):  # Without it, the expectations name the files that are missing.
+            os.chdir(self.working_directory)
+        return find_mismatch(self.expectations)
 
     def work(self, process: WorkerProcess, log: WorkerLog) -> Any:
         """Return the result of the task, on a node that meets the expectations."""
@@ -40,7 +52,7 @@ def new_attempt(task: WorkerTask, listener: Listener, report: Report) -> Iterato
     """Yield an attempt, in the driver. After the ``with`` block, its worker writes no more, even if it still runs."""
     expectations = expect_inputs(getattr(task, "inputs", None), listener.datasets)
     with listener.expect(report) as number, new_owner(claim_of(getattr(task, "directory", ""))) as owner:
-        yield Attempt(task=task, number=number, expectations=expectations, owner=owner)
+        yield Attempt(task=task, number=number, expectations=expectations, owner=owner, working_directory=os.getcwd())
 
 
 def expect_worker(compute: ComputeConfig) -> list[Expectation]:

@@ -26,7 +26,7 @@ from gblend.config import ComputeConfig
 from gblend.errors import InputError
 from gblend.networks import distributed
 from gblend.process.durations import Report
-from gblend.process.node_check import Expectation, call_checked, find_mismatch, send_later
+from gblend.process.node_check import Expectation, call_checked, send_later
 from gblend.process.termination import RunStoppedError
 from gblend.ray_internals import train as internals
 from gblend.runs.run_files import RAY_PREFIX
@@ -214,7 +214,7 @@ def _work_on_tasks(settings: dict[str, Any]) -> None:
     )
     while (sent := ray.get(relay.take.remote())) is not None:
         attempt = cast(Attempt, ray.get(sent[0]))
-        number, mismatch = attempt.number, find_mismatch(attempt.expectations)
+        number, mismatch = attempt.number, attempt.prepare_node()
         if not distributed.all_true(mismatch is None, device=process.device):
             if mismatch is not None:  # An exception would only make the driver start the group again.
                 ray.get(relay.refuse.remote(mismatch))

@@ -14,7 +14,7 @@ from ray.exceptions import RayError
 from gblend.config import ComputeConfig
 from gblend.errors import InputError
 from gblend.process.durations import Report
-from gblend.process.node_check import Checked, find_mismatch, send_later
+from gblend.process.node_check import Checked, send_later
 from gblend.workers.attempt import Attempt, expect_worker, new_attempt
 from gblend.workers.placement import count_fitting_workers, resources_of
 from gblend.workers.resources import OPEN_SETS, this_node
@@ -110,7 +110,7 @@ class WorkerActor:
 
     def run(self, attempt: Attempt) -> tuple[str | None, Any]:
         """Return how this node differs from the driver, or else the result of a task."""
-        self._task, mismatch = attempt.number, find_mismatch(attempt.expectations)
+        self._task, mismatch = attempt.number, attempt.prepare_node()
         return mismatch, None if mismatch else attempt.work(self._process, self._log)
 
 

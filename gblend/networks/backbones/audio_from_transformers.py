@@ -13,7 +13,7 @@ from jaxtyping import Float, Float32
 from torch import Tensor, nn
 
 from gblend.errors import InputError
-from gblend.networks.backbones.backbone import Backbone, clear_unused, no_weights, one_line, used_by
+from gblend.networks.backbones.backbone import Backbone, clear_unused, no_weights, one_line, used_by, with_gradients
 from gblend.networks.backbones.from_transformers import (
     config_from_json,
     config_to_json,
@@ -119,6 +119,7 @@ def load_audio_backbone(
     )
 
 
+@with_gradients
 @quiet_transformers()
 def load_audio_model(name: str, **settings: Any) -> tuple[Any, Any]:
     """Load the part of a model that reads audio, with its weights, and its feature extractor.
@@ -143,6 +144,19 @@ def load_audio_model(name: str, **settings: Any) -> tuple[Any, Any]:
         features = encode_audio(tower, extractor, np.zeros(extractor.sampling_rate, np.float32))
         clear_unused(network, missing, used_by(features, network), name=name)
     return tower, extractor
+
+
+@quiet_transformers()
+def longest_audio_s(name: str) -> float:
+    """Return the length of the longest audio that an encoder reads, without loading its weights."""
+    try:
+        extractor = from_pretrained(import_transformers().AutoFeatureExtractor, name.partition(":")[2], PROCESSOR)
+    except Exception as error:
+        raise InputError(no_weights(name, error)) from error
+    prepare = PREPARATIONS.get(type(extractor).__name__)
+    if prepare is whisper_log_mel:
+        return extractor.n_samples / extractor.sampling_rate
+    return extractor.max_length / 100 if prepare is ast_log_mel else math.inf
 
 
 def _audio_tower(network: Any) -> Any:

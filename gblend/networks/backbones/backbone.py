@@ -2,7 +2,7 @@
 
 from collections.abc import Callable, Collection, Mapping
 from dataclasses import dataclass
-from typing import Any
+from typing import Any, ParamSpec, TypeVar
 
 import torch
 import torch.nn.functional as F
@@ -13,6 +13,9 @@ from gblend.errors import InputError
 
 Images = UInt8[Tensor, "image 3 height width"]
 """Red, green and blue."""
+
+Arguments = ParamSpec("Arguments")
+Result = TypeVar("Result")
 
 
 @dataclass(frozen=True, kw_only=True, slots=True)
@@ -120,6 +123,11 @@ def require_size(
         near = [side for side in (size_px // 32 * 32, size_px // 32 * 32 + 32) if side and not problem_with(side)]
         hint = f"choose {' or '.join(map(str, near))}" if near else "leave it out"
         raise InputError(f"{name} cannot read images of size_px {size_px} ({problem}); {hint}")
+
+
+def with_gradients(function: Callable[Arguments, Result]) -> Callable[Arguments, Result]:
+    """Let a function record gradients, as `used_by` needs, also inside `torch.no_grad` or `torch.inference_mode`."""
+    return torch.inference_mode(False)(torch.enable_grad()(function))
 
 
 def used_by(features: Tensor, network: nn.Module) -> set[str]:

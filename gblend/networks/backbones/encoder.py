@@ -14,7 +14,7 @@ gradients, because PyTorch keeps intermediate results only from the first traine
 import copy
 import json
 from collections import Counter
-from collections.abc import Mapping
+from collections.abc import Mapping, Sequence
 from contextlib import nullcontext
 from typing import Any, cast
 
@@ -27,9 +27,10 @@ from gblend.config.model_config import Trained
 from gblend.errors import InputError
 from gblend.networks.backbones.audio_from_transformers import load_audio_backbone
 from gblend.networks.backbones.backbone import Backbone, use_patch_layers
+from gblend.networks.backbones.forward_order import blocks_in_order, forward_order
 from gblend.networks.backbones.from_timm import load_timm
-from gblend.networks.backbones.from_torchvision import load_torchvision
-from gblend.networks.backbones.from_transformers import load_transformers, quiet_transformers
+from gblend.networks.backbones.from_torchvision import fewest_torchvision_frames, load_torchvision
+from gblend.networks.backbones.from_transformers import frames_of, load_transformers, quiet_transformers, read_config
 from gblend.networks.backbones.parameter_names import library_model, published_names, with_current_names
 from gblend.networks.pretrained import adapt_channels
 from gblend.storage.channel_statistics import RGB_MEAN, RGB_STD
@@ -42,6 +43,9 @@ EXTRA_STATE = "_extra_state"
 FINE_TUNED = "_is_fine_tuned"
 """Attribute that marks any other encoder as pre-trained. Copies of branches keep it."""
 
+AS_MEASURED = "_trains_as_measured"
+"""Attribute that marks an encoder for `train_as_measured`. Copies of branches keep it."""
+
 PUBLISHED_NAMES = "published_names"
 """Key in a stored architecture (`gblend.networks.backbones.parameter_names`)."""
 
@@ -51,8 +55,13 @@ def is_pretrained(module: nn.Module) -> bool:
     return isinstance(module, PretrainedEncoder) or hasattr(module, FINE_TUNED)
 
 
-def freeze(network: nn.Module, trained: Trained, *, last_blocks: int, name: str) -> None:
-    """Freeze all parameters but those to train. The last blocks are trained with what follows them."""
+def freeze(
+    network: nn.Module, trained: Trained, *, last_blocks: int, name: str, order: Sequence[nn.Parameter] | None = None
+) -> None:
+    """Freeze all parameters but those to train. The last blocks are trained with what follows them.
+
+    ``order`` is the `forward_order` of the parameters. None stands for the order of their registration.
+    """
     if trained == "all":
         return
     network.requires_grad_(False)
@@ -62,7 +71,8 @@ def freeze(network: nn.Module, trained: Trained, *, last_blocks: int, name: str)
                 for parameter in module.parameters(recurse=False):
                     parameter.requires_grad_(True)
     elif trained == "last-blocks":
-        blocks = blocks_of(network) or [[name for name, _ in network.named_parameters()]]
+        blocks = blocks_of(network) if order is None else _used_blocks(network, order)
+        blocks = blocks or [[name for name, _ in network.named_parameters()]]
         if last_blocks > len(blocks):
             raise InputError(
                 f"model.encoders.last_blocks is {last_blocks}, and {name} has {len(blocks)} blocks; choose fewer, or "
@@ -74,7 +84,7 @@ def freeze(network: nn.Module, trained: Trained, *, last_blocks: int, name: str)
 
 
 def blocks_of(network: nn.Module) -> list[list[str]]:
-    """Return the names of the parameters of every block, in order of depth. Layers between two belong to the first.
+    """Return the names of the parameters of every block, as registered. Layers between two belong to the first.
 
     >>> class Block(nn.Sequential): ...
     >>> blocks = [Block(nn.Linear(2, 2)) for _ in range(2)]
@@ -94,6 +104,17 @@ def blocks_of(network: nn.Module) -> list[list[str]]:
         if blocks:
             blocks[-1].append(name)
     return blocks
+
+
+def _used_blocks(network: nn.Module, order: Sequence[nn.Parameter]) -> list[list[str]]:
+    """Return `blocks_of` as the forward pass has them: without unused parameters, and with each layer in its place."""
+    names = {parameter: name for name, parameter in network.named_parameters()}
+    position = {names[parameter]: at for at, parameter in enumerate(order)}
+    if hasattr(network, "group_matcher"):
+        return blocks_in_order(_blocks_of_timm(network), [*position])
+    groups = [[names[each] for each in block.parameters()] for block in repeated_blocks(network).values()]
+    groups.sort(key=lambda group: max((position.get(name, -1) for name in group), default=-1))
+    return blocks_in_order(groups, [*position])
 
 
 def repeated_blocks(network: nn.Module) -> dict[str, nn.Module]:
@@ -140,6 +161,17 @@ def set_training_mode(network: nn.Module) -> None:
         part.train()
 
 
+def train_as_measured(encoder: nn.Module) -> None:
+    """Let an encoder in training mode compute the features of eval mode: with its stored statistics, without dropout.
+
+    Other layers with parameters of their own stay as they are. In eval mode, cuDNN's recurrent layers have no backward
+    pass, and some attention layers of timm cache their biases.
+    """
+    for part in encoder.modules():
+        if getattr(part, "track_running_stats", False) or not [*part.parameters(recurse=False)]:
+            part.training = False
+
+
 def _trained_parts(module: nn.Module) -> list[nn.Module]:
     """Return the largest modules whose parameters are all trained."""
     trained = [parameter.requires_grad for parameter in module.parameters()]
@@ -169,6 +201,7 @@ class PretrainedEncoder(nn.Module):
         renamed = published_names(backbone.network)
         self._architecture = json.dumps({**backbone.architecture, **({PUBLISHED_NAMES: renamed} if renamed else {})})
         self._frames = backbone.frames
+        self._in_channels = in_channels
         self._format = backbone.format
         self.sample_rate_hz = backbone.sample_rate_hz
         self._standardises = in_channels == 3
@@ -191,6 +224,17 @@ class PretrainedEncoder(nn.Module):
             features = self.network(images.unflatten(0, (-1, time)).transpose(1, 2))
         features = self._require_features(features)
         return features.unflatten(0, (-1, time)).mean(dim=1) if self._frames is None else features
+
+    @property
+    def fewest_frames(self) -> int:
+        """Number of frames below which a window is filled with repeated frames."""
+        return 1 if self._frames is None else self._frames[0]
+
+    def example(self) -> Tensor:
+        """Return a small input: one frame, or a tenth of a second of audio."""
+        if self._format is None:
+            return torch.zeros(1, 1, cast(int, self.sample_rate_hz) // 10)
+        return torch.zeros(1, self._in_channels, 1, self._format.height_px, self._format.width_px)
 
     def train(self, mode: bool = True) -> "PretrainedEncoder":
         """Set the trained parts to training mode; frozen ones stay in eval mode."""
@@ -250,12 +294,12 @@ class PretrainedEncoder(nn.Module):
 
 
 def make_pretrained_encoder(
-    modality: str, config: EncodersConfig, *, in_channels: int, architecture: Tensor | None = None
+    modality: str, config: EncodersConfig, *, in_channels: int, architecture: Tensor | None = None, traces: bool = True
 ) -> PretrainedEncoder:
     """Create the encoder that the settings name for ``rgb``, ``flow`` or ``waveform``.
 
     With ``architecture``, a result of `PretrainedEncoder.get_extra_state`, it has random weights, and nothing is read
-    or downloaded.
+    or downloaded. Without ``traces``, the last blocks are those that were registered last, and no forward pass is run.
     """
     path = config.paths()[modality]
     name = f"model.encoders.{modality} ({path})"
@@ -265,7 +309,8 @@ def make_pretrained_encoder(
     else:
         backbone = load_backbone(path, architecture=values, size_px=config.size_px)
     encoder = PretrainedEncoder(backbone, name=name, in_channels=in_channels)
-    freeze(encoder.network, config.trained, last_blocks=config.last_blocks, name=path)
+    order = forward_order(encoder, encoder.example()) if traces and config.trained == "last-blocks" else None
+    freeze(encoder.network, config.trained, last_blocks=config.last_blocks, name=path, order=order)
     return encoder.train()
 
 
@@ -290,6 +335,14 @@ def load_backbone(name: str, *, architecture: Mapping[str, Any] | None = None, s
     backbone = LOADERS[library](model, architecture=architecture, size_px=size_px)
     use_patch_layers(backbone.network)
     return backbone
+
+
+def fewest_frames(name: str) -> int:
+    """Return `PretrainedEncoder.fewest_frames` of ``library:MODEL``, without loading its weights."""
+    library, _, model = name.partition(":")
+    if library == "transformers":
+        return frames_of(read_config(model)) or 1
+    return fewest_torchvision_frames(model) if library == "torchvision" else 1
 
 
 def adapt_first_layer(network: nn.Module, channels: int, *, name: str) -> None:

@@ -17,12 +17,9 @@ def load_torchvision(
     model: str, *, architecture: Mapping[str, Any] | None = None, size_px: int | None = None
 ) -> Backbone:
     """Load a model by its name. See `gblend.networks.backbones.encoder.load_backbone`."""
-    from torchvision.models import get_model, get_model_weights, list_models
+    from torchvision.models import get_model
 
-    if model not in list_models():
-        similar = [name for name in list_models() if name.startswith(model[:6])][:3]
-        raise InputError(f"torchvision has no model {model!r}{'; similar: ' + ', '.join(similar) if similar else ''}")
-    weights = get_model_weights(model).DEFAULT  # pyright: ignore[reportAttributeAccessIssue]
+    weights = _default_weights(model)
     expected = weights.transforms()
     if not hasattr(expected, "crop_size"):
         raise InputError(f"torchvision:{model} is no model for the classification of images or videos")
@@ -62,6 +59,21 @@ def load_torchvision(
         frames=FIXED_FRAMES.get(model, range(least, sys.maxsize)) if is_video else None,
         architecture={},
     )
+
+
+def fewest_torchvision_frames(model: str) -> int:
+    """Return the fewest frames that a model reads, without making it."""
+    weights = _default_weights(model)
+    return FIXED_FRAMES[model][0] if model in FIXED_FRAMES else weights.meta.get("min_temporal_size", 1)
+
+
+def _default_weights(model: str) -> Any:
+    from torchvision.models import get_model_weights, list_models
+
+    if model not in list_models():
+        similar = [name for name in list_models() if name.startswith(model[:6])][:3]
+        raise InputError(f"torchvision has no model {model!r}{'; similar: ' + ', '.join(similar) if similar else ''}")
+    return get_model_weights(model).DEFAULT  # pyright: ignore[reportAttributeAccessIssue]
 
 
 def _drop_classifier(network: nn.Module, *, classes: int) -> int:

@@ -28,6 +28,7 @@ from gblend.networks.backbones.backbone import (
     one_line,
     require_size,
     used_by,
+    with_gradients,
 )
 from gblend.networks.backbones.hub import CONFIG, PROCESSOR, WEIGHTS, FileNames, from_pretrained
 from gblend.process.global_state import log_levels
@@ -147,6 +148,7 @@ def config_from_json(values: Mapping[str, Any]) -> Any:
     )
 
 
+@with_gradients
 @quiet_transformers()
 def load_transformers(
     model: str, *, architecture: Mapping[str, Any] | None = None, size_px: int | None = None

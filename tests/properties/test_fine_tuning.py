@@ -1,0 +1,64 @@
+"""With every kind of encoder, the recipe ``pretrained`` keeps its fitted heads, and trains the layers that it names."""
+
+import math
+import re
+
+import pytest
+import torch
+
+import gblend as gb
+from gblend.process.logs import redirect_log
+from gblend.runs.finished_runs import read_run
+from gblend.storage.documents import read_lines
+from tests.support.encoder_kinds import CLASSES, KINDS, write_still_videos
+from tests.support.trained_runs import history_of, parameters
+
+pytestmark = pytest.mark.slow
+
+HERE = gb.ComputeConfig(in_process=True, log_every=1)
+
+
+@pytest.fixture(scope="module")
+def with_val(tmp_path_factory):
+    return write_still_videos(tmp_path_factory.mktemp("with-val"))
+
+
+@pytest.fixture(scope="module")
+def without_val(tmp_path_factory):
+    """Without val, a run keeps its last epoch."""
+    return write_still_videos(tmp_path_factory.mktemp("without-val"), val=0.0, takes=4)
+
+
+@pytest.mark.parametrize("name", KINDS)
+def test_a_rate_near_zero_keeps_epoch_0_and_a_real_one_changes_the_announced_layers(
+    name, with_val, without_val, tmp_path, monkeypatch
+):
+    monkeypatch.setenv("TORCH_HOME", str(tmp_path))
+    kind, lines = KINDS[name], []
+    config = kind.config(tmp_path / "encoder", batch_size=4, **{"optim.warmup_epochs": 0.0})
+    gb.fit(with_val, config.with_settings({"optim.learning_rate": 1e-12}), out=tmp_path / "still", compute=HERE)
+
+    first, last = history_of(tmp_path / "still")
+    result, fitted = read_run(str(tmp_path / "still")).result, first.heldout[kind.modality]
+    assert fitted.value == 1
+    assert result.kept_epoch is None  # The last epoch is as good by itself.
+    for score in (last.heldout[kind.modality], result.scores["val"][kind.modality]):
+        assert score.metrics["accuracy"] == 1
+        assert score.loss_nats == pytest.approx(fitted.loss_nats, abs=1e-5)  # Rounding in float32.
+    steps = [step["loss"][kind.modality] for step in read_lines(f"{tmp_path}/still/steps.jsonl")]
+    assert max(steps) < math.log(len(CLASSES)) / 2
+
+    with redirect_log(lines.append):
+        gb.fit(without_val, config.with_settings({"optim.learning_rate": 1e-3}), out=tmp_path / "real", compute=HERE)
+    prefix = f"encoders.{kind.modality}.network."
+    before, after = (
+        {key.removeprefix(prefix): values for key, values in parameters(tmp_path / run).items() if prefix in key}
+        for run in ("still", "real")
+    )
+    changed = {key for key in before if not torch.equal(before[key], after[key])}
+    ((count, layers),) = re.findall(r"trains ([\d,]+) of [\d,]+ parameters: ([^;\n]+)", "\n".join(lines))
+    names = dict(gb.load_network(tmp_path / "real").network.encoders[kind.modality].network.named_parameters())
+    announced = {key for key in names for layer in layers.split(", ") if f"{key}.".startswith(f"{layer}.")}
+    assert changed == announced
+    assert announced == {key for key in names if re.match(kind.last_layers, key)}
+    assert sum(before[key].numel() for key in changed) == int(count.replace(",", ""))
