@@ -84,7 +84,8 @@ def cluster_of_two() -> AbstractContextManager[JobServer]:
 
 def plain_cluster_of_two() -> AbstractContextManager[JobServer]:
     """The same without forked workers, which need pytest and private names of the pinned Ray."""
-    return _cluster(lambda _: [RAY, "start", "--num-cpus=1"])
+    # uv compiles nothing. If each process of the dashboard had to, they would miss Ray's time limit on a busy machine.
+    return _cluster(lambda _: [RAY, "start", "--num-cpus=1"], variables={"PYTHONDONTWRITEBYTECODE": ""})
 
 
 def stock_cluster(python: Path, variables: Mapping[str, str]) -> AbstractContextManager[JobServer]:

@@ -13,6 +13,7 @@ import subprocess
 import sys
 import tempfile
 import time
+import urllib.request
 from collections.abc import Sequence
 from importlib.metadata import version
 from pathlib import Path
@@ -40,6 +41,18 @@ OUTPUTS = {"preprocess": "data", "train": "run", "tune": "search", "predict": "p
 
 LIMIT_S = 1800
 """A job that takes longer hangs."""
+
+
+def wait_for_nodes(cluster: JobServer) -> None:
+    """The job server responds before the nodes have started, and then waits only seconds for them."""
+    headers = {"Authorization": f"Bearer {cluster.environment['RAY_AUTH_TOKEN']}"}
+    request = urllib.request.Request(f"{cluster.address}/api/v0/nodes", headers=headers)
+    for _ in range(300):
+        with urllib.request.urlopen(request, timeout=60) as response:
+            if response.read().count(b'"ALIVE"') == 2:
+                return
+        time.sleep(1)
+    sys.exit("the two nodes do not start")
 
 
 def run_job(cluster: JobServer, job: str, directory: Path) -> str:
@@ -99,6 +112,7 @@ def run_jobs(directory: Path, jobs: Sequence[str]) -> None:
         manifest = ["manifest", "folder", "--videos", videos, "--out", directory / "clips.parquet"]
         subprocess.run([sys.executable, "-m", "gblend", *manifest], check=True)
     with plain_cluster_of_two() as cluster:
+        wait_for_nodes(cluster)
         for job in jobs:
             check_result(job, directory / OUTPUTS[job], run_job(cluster, job, directory))
     print(f"on a cluster of Ray {version('ray')}, these jobs work: {', '.join(jobs)}")
