@@ -24,6 +24,14 @@ from tests.support.paths import ROOT
 
 RAY = str(Path(sys.executable).with_name("ray"))
 
+WITHOUT_CLIENT = """
+from ray._private.node import Node
+from ray.scripts.scripts import main
+Node.start_ray_client_server = lambda node: None
+main()
+"""
+"""The command `ray` without the server of Ray Client, which ends a head of Ray 2.55 that takes 30 s to start."""
+
 
 @dataclass(frozen=True, kw_only=True, slots=True)
 class JobServer:
@@ -85,7 +93,10 @@ def cluster_of_two() -> AbstractContextManager[JobServer]:
 def plain_cluster_of_two() -> AbstractContextManager[JobServer]:
     """The same without forked workers, which need pytest and private names of the pinned Ray."""
     # uv compiles nothing. If each process of the dashboard had to, they would miss Ray's time limit on a busy machine.
-    return _cluster(lambda _: [RAY, "start", "--num-cpus=1"], variables={"PYTHONDONTWRITEBYTECODE": ""})
+    variables = {"PYTHONDONTWRITEBYTECODE": ""}
+    return _cluster(
+        lambda _: [sys.executable, "-P", "-c", WITHOUT_CLIENT, "start", "--num-cpus=1"], variables=variables
+    )
 
 
 def stock_cluster(python: Path, variables: Mapping[str, str]) -> AbstractContextManager[JobServer]:

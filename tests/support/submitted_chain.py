@@ -90,7 +90,7 @@ def check_result(job: str, out: Path, logged: str) -> None:
         assert "Ray Data" in logged
         assert gb.Dataset(str(out)).splits == {"train": 12, "val": 4, "test": 4}
     elif job == "train":
-        assert "its process was lost" in logged, "the run has ended before its node was killed"
+        assert "it continues on a new worker" in logged, "the run has ended before its node was killed"
         assert [json.loads(line)["epoch"] for line in epochs_of(out)] == list(range(EPOCHS + 1))
         assert json.loads((out / "result.json").read_text())["workers"] == 2
     elif job == "tune":
