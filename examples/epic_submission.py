@@ -1,68 +1,180 @@
 """Turn the predictions of `gblend evaluate` into a submission to the EPIC-KITCHENS-100 action recognition challenge.
 
-    python examples/epic_submission.py RUN/evaluation/test-10xcentre.clips.parquet ANNOTATIONS submission.zip
+    python examples/epic_submission.py RUN/evaluation/test-10xcentre.clips.parquet ANNOTATIONS test.zip --sls-pt 5
 
 For val, which has labels, it prints the challenge's top-1 accuracies: overall, for unseen participants and for tail
 classes, and the overall top-5. Format and metrics are those of https://github.com/epic-kitchens/C1-Action-Recognition.
+
+A submission declares its supervision on the scale of https://github.com/epic-kitchens/SLS. The level of the training
+data follows from the run and its dataset. That of the pre-training is yours to give, because weights do not tell it.
 """
 
+import argparse
 import json
 import sys
 import zipfile
+from collections.abc import Collection
 from pathlib import Path
 
 import numpy as np
 import pandas as pd
 
-SUPERVISION = {"sls_pt": 2, "sls_tl": 3, "sls_td": 3}
-"""Pre-training on Kinetics, labelled segments, the training split. Set ``sls_pt`` to 0 if you train from scratch."""
+import gblend as gb
+from gblend.data.run_data import RunData, join_clips, load_run_data
+from gblend.runs.dataset_location import find_dataset
+from gblend.runs.finished_runs import read_run
+from gblend.runs.trained_network import stored_inputs
+from gblend.schemas.features import STORED_MODALITIES
+
+TASKS = ("verb", "noun")
+
+PRETRAINING_LEVELS = (
+    "0 none, 1 public images, 2 public labelled videos, 3 self-supervised on public data, 4 also on EPIC-KITCHENS, "
+    "5 private data such as IG-65M"
+)
+
+LABELLED_SEGMENTS = 3
+"""The level of the training labels: classes, with the start and end of each segment."""
 
 
-def write_submission(clips: pd.DataFrame, out: Path) -> None:
+def official_segments(annotations: Path, table: str) -> set[str]:
+    """Return the narration ids of one of the annotation files."""
+    return set(pd.read_csv(annotations / f"EPIC_100_{table}.csv")["narration_id"])
+
+
+def training_data(run: gb.Run) -> RunData:
+    """Open the dataset of a run, with the splits that it had during the training."""
+    return load_run_data(find_dataset(run.path, read_run(run.path).config), run.config)
+
+
+def training_segments(run: gb.Run) -> set[str]:
+    """Return the ids of the segments that a run or its source (``--init``) has trained on, without held-out ones."""
+    config, data = run.config, training_data(run)
+    refitted = [clips for split, clips in data.splits.items() if split in config.blend.refit_splits]
+    segments = set(join_clips([data.train, *refitted]).index.clip_ids)
+    if config.init:
+        inputs = stored_inputs(config.init)
+        if inputs is None:
+            print(f"The source run {config.init} cannot be read, so it counts as pre-training on other data.")
+        elif any(task.name in TASKS for task in inputs.by_key.values()):
+            segments |= training_segments(gb.load_run(config.init))
+    return segments
+
+
+def training_data_level(trained: set[str], *, train: set[str], val: set[str]) -> int:
+    """Return the lowest level that allows these segments: a quarter of train, train, train and val, or more.
+
+    >>> [training_data_level({*trained}, train={*"abcd"}, val={"v"}) for trained in ("a", "abc", "av", "ax")]
+    [2, 3, 4, 5]
+    """
+    if trained - train - val:
+        return 5
+    if trained & val:
+        return 4
+    return 3 if len(trained) > len(train) / 4 else 2
+
+
+def pretraining_level(config: gb.TrainConfig, modalities: Collection[str], declared: int | None) -> int:
+    """Return the declared level of the pre-training, or 0 for built-in encoders that start from scratch."""
+    weights = list(config.model.weight_files().values())
+    weights += [config.model.encoders.paths()[name] for name in config.model.encoders.pretrained()]
+    if declared == 0 and weights:
+        sys.exit(f"--sls-pt is 0, but the run starts from {weights[0]}; choose from: {PRETRAINING_LEVELS}")
+    if declared is not None:
+        return declared
+    reads_features = not set(modalities) <= set(STORED_MODALITIES)
+    if weights or config.init or config.model.encoders.paths() or reads_features:
+        sys.exit(f"the run may be pre-trained; declare on what with --sls-pt: {PRETRAINING_LEVELS}")
+    return 0
+
+
+def write_submission(clips: pd.DataFrame, supervision: dict[str, int], out: Path) -> None:
     """Write the score of every verb and noun by narration id. The index of a class in gblend is its official id."""
     results = {
-        clip["clip_id"]: {task: dict(enumerate(clip[f"{task}/log_probs"].tolist())) for task in ("verb", "noun")}
+        clip["clip_id"]: {task: dict(enumerate(clip[f"{task}/log_probs"].tolist())) for task in TASKS}
         for clip in clips.to_dict("records")
     }
-    submission = {"version": "0.2", "challenge": "action_recognition", **SUPERVISION, "results": results}
+    submission = {"version": "0.2", "challenge": "action_recognition", **supervision, "results": results}
     with zipfile.ZipFile(out, "w", zipfile.ZIP_DEFLATED) as archive:
         archive.writestr("test.json", json.dumps(submission))
 
 
 def in_top_five(clip: dict) -> dict[str, bool]:
     """Return whether the labels are among the five most likely. An action's score is that of verb times noun."""
-    scores = {task: clip[f"{task}/log_probs"] for task in ("verb", "noun")}
+    scores = {task: clip[f"{task}/log_probs"] for task in TASKS}
     of_label = {task: values[int(clip[f"{task}/label"])] for task, values in scores.items()}
     scores["action"], of_label["action"] = np.add.outer(*scores.values()), of_label["verb"] + of_label["noun"]
     return {task: (values >= of_label[task]).sum() <= 5 for task, values in scores.items()}
 
 
-def accuracies(clips: pd.DataFrame, annotations: Path) -> pd.DataFrame:
-    """Return the accuracy by subset and task. An action is in the tail if its verb or its noun is."""
+def participant_of(segment: str) -> str:
+    """Return P01 for the narration id P01_101_7."""
+    return segment.partition("_")[0]
+
+
+def accuracies(clips: pd.DataFrame, annotations: Path, trained: set[str]) -> pd.DataFrame:
+    """Return the accuracy by subset and task. An action is in the tail if its verb or its noun is.
+
+    "unseen" has the challenge's unseen participants, unless the run has trained on them. "unseen by this run" also has
+    those whom the run has held out.
+    """
     correct, tail = pd.DataFrame(), pd.DataFrame()
-    for task in ("verb", "noun"):
+    for task in TASKS:
         correct[task] = clips[f"{task}/log_probs"].map(np.argmax) == clips[f"{task}/label"]
         tail[task] = clips[f"{task}/label"].isin(pd.read_csv(annotations / f"EPIC_100_tail_{task}s.csv")[task])
     correct["action"], tail["action"] = correct.all(axis=1), tail.any(axis=1)
-    unseen = pd.read_csv(annotations / "EPIC_100_unseen_participant_ids_validation.csv")["participant_id"]
-    is_unseen = clips["clip_id"].str.partition("_")[0].isin(unseen)
-    subsets = {"overall": correct, "unseen": correct.loc[is_unseen], "tail": correct.astype(float).where(tail)}
-    subsets["overall, top-5"] = pd.DataFrame([in_top_five(clip) for clip in clips.to_dict("records")])
-    return pd.DataFrame({name: subset.mean() for name, subset in subsets.items()}).T
+    listed = pd.read_csv(annotations / "EPIC_100_unseen_participant_ids_validation.csv")["participant_id"]
+    participants = clips["clip_id"].map(participant_of)
+    is_unseen = ~participants.isin([participant_of(segment) for segment in trained])
+    subsets = {
+        "overall": correct,
+        "unseen": correct.loc[is_unseen & participants.isin(listed)],
+        "unseen by this run": correct.loc[is_unseen],
+        "tail": correct.astype(float).where(tail),
+        "overall, top-5": pd.DataFrame([in_top_five(clip) for clip in clips.to_dict("records")]),
+    }
+    table = pd.DataFrame({name: subset.mean() for name, subset in subsets.items()}).T
+    return table.assign(segments=[subset["action"].count() for subset in subsets.values()])
 
 
-def main(predictions: Path, annotations: Path, out: Path) -> None:
-    columns = [f"{task}/{name}" for task in ("verb", "noun") for name in ("label", "log_probs")]
+def main(predictions: Path, annotations: Path, out: Path | None = None, sls_pt: int | None = None) -> None:
+    columns = [f"{task}/{name}" for task in TASKS for name in ("label", "log_probs")]
     clips = pd.read_parquet(predictions, columns=["clip_id", *columns])
     is_val = bool(clips["verb/label"].notna().to_numpy().any())
-    official = pd.read_csv(annotations / ("EPIC_100_validation.csv" if is_val else "EPIC_100_test_timestamps.csv"))
-    if missing := sorted({*official["narration_id"]} - {*clips.dropna(subset="verb/log_probs")["clip_id"]}):
+    official = official_segments(annotations, "validation" if is_val else "test_timestamps")
+    if missing := sorted(official - {*clips.dropna(subset="verb/log_probs")["clip_id"]}):
         sys.exit(f"{len(missing)} segments have no prediction, such as {missing[0]}; `gblend inspect` tells why")
-    write_submission(clips, out)
-    print(accuracies(clips, annotations).round(4) if is_val else f"{len(clips)} segments are in {out}")
+    clips = clips.loc[clips["clip_id"].isin(list(official))]
+    if predictions.absolute().parent.name != "evaluation":
+        sys.exit(f"{predictions} must be in the folder evaluation of its run, which tells the training segments")
+    run = gb.load_run(predictions.absolute().parents[1])
+    trained = training_segments(run)
+    if is_val:
+        print(accuracies(clips, annotations, trained).round(4))
+        if leaked := trained & official:
+            print(f"The run has trained on {len(leaked)} of these segments, so the accuracies are too high.")
+    elif out is None:
+        sys.exit("test segments have no labels to score; name a zip file for the submission")
+    if out is not None:
+        train, val = official_segments(annotations, "train"), official_segments(annotations, "validation")
+        supervision = {
+            "sls_pt": pretraining_level(run.config, training_data(run).modalities, sls_pt),
+            "sls_tl": LABELLED_SEGMENTS,
+            "sls_td": training_data_level(trained, train=train, val=val),
+        }
+        write_submission(clips, supervision, out)
+        print(f"The run has trained on {len(trained & train)} of {len(train)} train segments, ", end="")
+        print(f"and on {len(trained & val)} of {len(val)} val segments.")
+        print(f"{out} has {len(clips)} segments, and declares SLS-{'-'.join(map(str, supervision.values()))}.")
 
 
 if __name__ == "__main__":
-    if len(sys.argv) != 4:
-        sys.exit(__doc__)
-    main(*map(Path, sys.argv[1:]))
+    parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
+    parser.add_argument("predictions", type=Path, help="a file that `gblend evaluate` has written into the run")
+    parser.add_argument("annotations", type=Path, help="the folder with the official CSV files")
+    parser.add_argument("out", type=Path, nargs="?", help="the zip file for the leaderboard")
+    parser.add_argument("--sls-pt", type=int, choices=range(6), help=f"pre-training: {PRETRAINING_LEVELS}")
+    try:
+        main(**vars(parser.parse_args()))
+    except (gb.InputError, FileNotFoundError) as error:
+        sys.exit(str(error))
