@@ -2,14 +2,19 @@
 
 import json
 import re
+import runpy
 import shlex
-import subprocess
 import sys
 import zipfile
 from itertools import groupby
 
 import numpy as np
 import pytest
+import soundfile
+import torch
+from torch import nn
+from torchvision.models.resnet import BasicBlock
+from torchvision.models.video.resnet import Bottleneck
 
 import gblend as gb
 from gblend.config.settings import to_flags
@@ -19,6 +24,7 @@ from tests.support.commands import assert_taken, commands_in
 from tests.support.feature_tables import write_features
 from tests.support.media import ordinary_clip
 from tests.support.paths import ROOT
+from tests.support.public_networks import pointwise_and_depthwise
 from tests.support.tone_videos import RGB, SETTINGS, write_videos
 
 pytestmark = pytest.mark.slow
@@ -40,6 +46,8 @@ ONE_STEP = (
 """For the way through the commands, on a few videos. Whether the models learn is tested on more clips."""
 
 SMALL = {"compare": ONE_STEP, "evaluate": "--workers 1 --gpus-per-worker 0"}
+
+ONE_AUDIO_BLOCK = "--model.audio-depth None --model.audio-layers 1 --model.audio-width 4"
 
 
 def blocks(text, language):
@@ -71,13 +79,41 @@ def with_flags(command, flags):
     return [word for group in groups if group[0] not in replacements for word in group] + replacements
 
 
-def with_source_run(command, flags, directory):
-    """Train the run that a command starts from, if it has one."""
-    if "$SOURCE" not in command:
-        return command
-    train = f"train paper-r3d50 --data {directory}/data --out {directory}/source --in-process {flags}"
-    assert main(shlex.split(train)) == 0
-    return with_flags(command, f"--init {directory}/source")
+def run_commands(commands, capsys, **more_flags):
+    """Run commands of a guide, with the flags of `SMALL` and further ones by job."""
+    for command in commands:
+        small = with_flags(command, SMALL.get(command[0], ""))
+        assert main(with_flags(small, more_flags.get(command[0], ""))) == 0, capsys.readouterr().err
+
+
+def assert_scored_on_ten_windows(comparison, metric):
+    table = json.loads((comparison / "table.json").read_text())
+    assert table["metric"] == metric
+    assert table["windows"][table["split"]] == {"windows_in_time": 10, "crops": "centre"}
+    assert "(10 windows)" in (comparison / "report.html").read_text()
+
+
+def write_checkpoints(directory):
+    """Write random weights of a tiny ip-CSN as VMZ's port names them, and of a tiny ResNet. Return their flags."""
+
+    def with_norm(inputs, outputs, kernel):
+        return [nn.Conv3d(inputs, outputs, kernel, bias=False), nn.BatchNorm3d(outputs)]
+
+    torch.manual_seed(0)
+    block = Bottleneck(4, 4, pointwise_and_depthwise, downsample=nn.Sequential(*with_norm(4, 16, 1)))
+    csn = {"stem": nn.Sequential(*with_norm(3, 4, (3, 7, 7))), "layer1": nn.Sequential(block), "fc": nn.Linear(16, 359)}
+    resnet = {
+        "conv1": nn.Conv2d(3, 4, 7, bias=False),
+        "bn1": nn.BatchNorm2d(4),
+        "layer1": nn.Sequential(BasicBlock(4, 4)),
+        "fc": nn.Linear(4, 1000),
+    }
+    for name, layers in (("csn", csn), ("resnet", resnet)):
+        torch.save(nn.ModuleDict(layers).state_dict(), directory / f"{name}.pth")
+    return (
+        "--model.visual-depth None --model.visual-layers 1 --model.visual-residual bottleneck "
+        f"--model.visual-weights {directory}/csn.pth {ONE_AUDIO_BLOCK} --model.audio-weights {directory}/resnet.pth"
+    )
 
 
 def write_table(path, header, rows):
@@ -85,18 +121,18 @@ def write_table(path, header, rows):
     path.write_text("".join(f"{line}\n" for line in (header, *rows)))
 
 
-def audioset(directory):
+def audioset(directory, counts):
+    """Write the annotations with these numbers of balanced, unbalanced and eval clips. Return each clip's classes."""
     classes = ['0,/m/0a,"Speech"', '1,/m/0b,"Bell, chime"']
     write_table(directory / "annotations/class_labels_indices.csv", "index,mid,display_name", classes)
-    for part, count in (("balanced_train", 4), ("unbalanced_train", 6), ("eval", 3)):
-        ids = [f"{part[:4]}{number}".ljust(11, "x") for number in range(count)]
-        labels = ("/m/0a", "/m/0b", "/m/0a,/m/0b")
-        rows = [f'{name}, 30.000, 40.000, "{labels[at % 3]}"' for at, name in enumerate(ids)]
+    labels = {}
+    for part, count in zip(("balanced_train", "unbalanced_train", "eval"), counts, strict=True):
+        of_part = {f"{part[:4]}{at}".ljust(11, "x"): ("/m/0a", "/m/0b", "/m/0a,/m/0b")[at % 3] for at in range(count)}
+        rows = [f'{name}, 30.000, 40.000, "{mids}"' for name, mids in of_part.items()]
         header = "# Segments\n# num_ytids\n# YTID, start_seconds, end_seconds, positive_labels"
         write_table(directory / f"annotations/{part}_segments.csv", header, rows)
-        for name in ids:
-            ordinary_clip(directory / "videos" / f"{name}.mp4")
-    return {"train": 8, "val": 2, "test": 3}, "mAP"
+        labels |= of_part
+    return labels
 
 
 def epic_kitchens(directory):
@@ -126,32 +162,84 @@ def epic_kitchens(directory):
     write_table(directory / "annotations/EPIC_100_video_info.csv", "video_id,duration,fps,resolution", rows)
     for name in everyone:
         ordinary_clip(directory / "videos/EPIC-KITCHENS" / name / "videos" / f"{name}_01.MP4", seconds=2.0)
-    return {"train": 8, "val": 2, "test": 2}, "accuracy"
 
 
-@pytest.mark.parametrize("download", [audioset, epic_kitchens])
-def test_a_guide_leads_from_the_download_to_the_report(download, tmp_path, capsys):
+@pytest.mark.in_process
+def test_the_guide_for_audioset_leads_from_the_download_to_the_report(tmp_path, capsys):
     """That of Kinetics runs on a cluster, in tests/jobs/test_submit_search.py."""
-    splits, metric = download(tmp_path)
-    commands = guide_commands(download.__name__.replace("_", "-"), tmp_path)
-    assert [command[0] for command in commands][:5] == ["manifest", "preprocess", "inspect", "compare", "evaluate"]
-    for command in commands:
-        command = with_source_run(command, ONE_STEP, tmp_path)
-        assert main(with_flags(command, SMALL.get(command[0], ""))) == 0, capsys.readouterr().err
-    assert gb.Dataset(tmp_path / "data").splits == splits
-    table = json.loads((tmp_path / "comparison/table.json").read_text())
-    assert table["metric"] == metric
-    assert table["windows"][table["split"]] == {"windows_in_time": 10, "crops": "centre"}
-    assert "(10 windows)" in (tmp_path / "comparison/report.html").read_text()
-    page = (DOCS / "guides" / f"{download.__name__.replace('_', '-')}.md").read_text().replace("$DIR", str(tmp_path))
-    for script, *arguments in map(shlex.split, re.findall(r"^python (examples/.*)", page, flags=re.MULTILINE)):
-        subprocess.run([sys.executable, ROOT / script, *arguments], cwd=tmp_path, check=True)
-        submission = json.loads(zipfile.ZipFile(tmp_path / arguments[-1]).read("test.json"))
-        assert len(submission["results"]) == 2
+    for name in audioset(tmp_path, (4, 6, 3)):
+        ordinary_clip(tmp_path / "videos" / f"{name}.mp4")
+    commands = guide_commands("audioset", tmp_path)[:-2]
+    assert [command[0] for command in commands] == ["manifest", "preprocess", "inspect", "compare", "evaluate"]
+    run_commands(commands, capsys)
+    assert gb.Dataset(tmp_path / "data").splits == {"train": 8, "val": 2, "test": 3}
+    assert_scored_on_ten_windows(tmp_path / "comparison", "mAP")
 
 
-TRAINING_CLIPS = {"kinetics": 3000, "audioset": 3000, "epic-kitchens": 5000}
-"""The fused head of the nouns gets a loss weight of about 0.05, and so needs more steps."""
+@pytest.mark.in_process
+def test_the_guide_for_audioset_learns_from_the_whole_clip_of_audio_alone(tmp_path, capsys):
+    """A class is a sound in the first or the last second, so no shorter window has both."""
+    rng, times_s = np.random.default_rng(0), np.arange(160_000) / 16_000
+    sounds = {
+        "/m/0a": np.sin(2 * np.pi * 400 * times_s) * (times_s < 1),
+        "/m/0b": rng.normal(size=len(times_s)) * (times_s >= 9) / 3,
+    }
+    (tmp_path / "videos").mkdir()
+    for name, mids in audioset(tmp_path, (6, 9, 12)).items():
+        audio = sum(sounds[mid] for mid in mids.split(",")) / 2 + rng.normal(0, 0.001, len(times_s))
+        soundfile.write(tmp_path / f"videos/{name}.flac", audio, 16_000)
+    manifest, *_, preprocess, train = guide_commands("audioset", tmp_path)
+    run_commands([manifest, preprocess, train], capsys, train=f"{ONE_CPU} {ONE_AUDIO_BLOCK} --blend.holdout-share 0.2")
+    assert gb.load_run(tmp_path / "audio-run").scores["test"] == 1.0
+
+
+@pytest.mark.in_process
+def test_the_guide_for_epic_kitchens_leads_from_public_weights_to_the_submission(tmp_path, monkeypatch, capsys):
+    epic_kitchens(tmp_path)
+    commands = guide_commands("epic-kitchens", tmp_path)
+    assert [command[0] for command in commands[:5]] == ["manifest", "preprocess", "inspect", "compare", "evaluate"]
+    run_commands(commands[:5], capsys, compare=write_checkpoints(tmp_path))
+    assert gb.Dataset(tmp_path / "data").splits == {"train": 8, "val": 2, "test": 2}
+    assert_scored_on_ten_windows(tmp_path / "comparison", "accuracy")
+
+    frames = {path: path.stat().st_mtime_ns for path in tmp_path.glob("data/*/*/rgb.arrow")}
+    run_commands(commands[5:], capsys, train=ONE_CPU)
+    assert {path: path.stat().st_mtime_ns for path in tmp_path.glob("data/*/*/rgb.arrow")} == frames
+    final = gb.load_run(tmp_path / "final")
+    assert final.config.model.visual_weights == str(tmp_path / "csn.pth")
+    assert final.config.model.visual_batch_norm_eps == 1e-3
+    # The authors' table has the audio first, and the noun before the verb.
+    published = {"verb/logmel": 0.524, "verb/rgb": 0.247, "verb/fused": 0.229}
+    published |= {"noun/logmel": 0.175, "noun/rgb": 0.460, "noun/fused": 0.364}
+    assert {row["head"]: row["weight"] for row in final.history.to_pylist() if row["weight"]} == published
+
+    page = (DOCS / "guides/epic-kitchens.md").read_text().replace("$DIR", str(tmp_path))
+    monkeypatch.chdir(tmp_path)
+    printed = []
+    for arguments in map(shlex.split, re.findall(r"^python (examples/.*)", page, flags=re.MULTILINE)):
+        capsys.readouterr()
+        monkeypatch.setattr(sys, "argv", arguments)
+        runpy.run_path(str(ROOT / arguments[0]), run_name="__main__")
+        printed.append(capsys.readouterr().out)
+    assert re.search(r"^unseen by this run .* 2$", printed[0], flags=re.MULTILINE)
+    assert "8 of 8 train segments, and on 2 of 2 val segments" in printed[1]
+    submission = json.loads(zipfile.ZipFile("test.zip").read("test.json"))
+    assert set(submission["results"]) == {"P06_01_0", "P06_01_1"}
+    assert [submission[f"sls_{name}"] for name in ("pt", "tl", "td")] == [5, 3, 4]
+
+
+def test_the_guide_for_epic_kitchens_has_the_schedule_of_the_slowfast_baseline(monkeypatch, capsys):
+    """The numbers are those of SLOWFAST_8x8_R50.yaml in epic-kitchens/epic-kitchens-slowfast, which halves its loss."""
+    manifest, preprocess, _, compare = assert_taken(guide_commands("epic-kitchens", "/data")[:4], monkeypatch, capsys)
+    config, optim = compare["config"], compare["config"].optim
+    assert (config.batch_size, config.epochs, optim.warmup_epochs, optim.milestones) == (32, 30, 1, (20, 25))
+    assert optim.learning_rate == pytest.approx(0.01 / 2)
+    assert optim.learning_rate * optim.weight_decay == pytest.approx(0.01 * 1e-4)
+    assert config.input.frames / preprocess["rgb"].fps <= manifest["flags"].window_s
+
+
+TRAINING_CLIPS = {"kinetics": 3000, "audioset": 3000, "epic-kitchens": 2000}
+"""EPIC-KITCHENS has a smaller batch, and so gets enough steps from fewer clips."""
 
 
 def four_hundred_classes(rng, clips):
@@ -182,7 +270,10 @@ def verbs_and_nouns(rng, clips):
 )
 @pytest.mark.in_process
 def test_the_training_command_of_a_guide_learns_a_task_of_its_shape(guide, labels_of, blending, tmp_path, capsys):
-    """Loss, sampling, batch size, optimizer and schedule are the guide's. Guessing scores below 0.02."""
+    """Loss, sampling, batch size, optimizer and schedule are the guide's. Guessing scores below 0.02.
+
+    Without the clipping of its gradient, `naive` learns nothing of the 527 labels.
+    """
     rng, splits = np.random.default_rng(0), np.repeat(["train", "val", "test"], [TRAINING_CLIPS[guide], 600, 600])
     labels, truth = labels_of(rng, len(splits))
     features = {
@@ -192,10 +283,9 @@ def test_the_training_command_of_a_guide_learns_a_task_of_its_shape(guide, label
     write_features(tmp_path, features, labels, splits)
     (command,) = [each for each in guide_commands(guide, tmp_path) if each[0] == "compare"]
     narrow = f"{ONE_CPU} {FROM_FEW_CLIPS} --modalities a b --model.tensor-width 128 --model.fused-hidden 256"
-    narrow += f" --methods naive {' '.join(blending)}"
+    narrow += f" --methods naive {' '.join(blending)} --blend.refit-epochs 0"  # No score below is a refit's.
     if guide == "epic-kitchens":  # It fine-tunes: the features stand for pre-trained encoders.
         narrow += " --model.tensor-encoder none --model.fused-layers 0"
-    command = with_flags(command, "--init ''")
     assert main(with_flags(command, narrow)) == 0, capsys.readouterr().err
     scores = {run.method: run.scores["test"] for run in gb.load_comparison(tmp_path / "comparison").runs}
     assert min(scores[method] for method in ["naive", *blending]) > 0.3, scores

@@ -195,6 +195,10 @@ def max_gradient_norm(config: TrainConfig, tasks: Mapping[str, Task]) -> float |
     The gradient of softmax cross-entropy by the logits is shorter than 2. That of summed binary cross-entropy has no
     such bound: after one step too far, hundreds of classes may be wrong at once, and the next step ends the learning
     of most ReLUs. SGD needs a limit against this, while adaptive optimizers limit their steps themselves.
+
+    The authors of Gradient-Blending do not clip, but their loss is smaller by the number of classes over a GPU's clips.
+    With the schedule of `paper-r3d50`, a narrow audio ResNet-50 on 527 synthetic classes reached an mAP of 0.67 in
+    1,500 steps with the limit, and 0.07 without. In 450 steps, the limit only slowed it: 0.05 against 0.11 (one seed).
     """
     is_summed = config.loss.multi_label == "sum" and config.loss.callable is None
     is_unbounded = is_summed and config.optim.name == "sgd" and any(task.kind == "multi" for task in tasks.values())
