@@ -169,9 +169,9 @@ def test_the_guide_for_audioset_leads_from_the_download_to_the_report(tmp_path, 
     """That of Kinetics runs on a cluster, in tests/jobs/test_submit_search.py."""
     for name in audioset(tmp_path, (4, 6, 3)):
         ordinary_clip(tmp_path / "videos" / f"{name}.mp4")
-    commands = guide_commands("audioset", tmp_path)[:-2]
-    assert [command[0] for command in commands] == ["manifest", "preprocess", "inspect", "compare", "evaluate"]
-    run_commands(commands, capsys)
+    manifest, preprocess, inspect, compare, evaluate, *_ = guide_commands("audioset", tmp_path)
+    assert inspect == guide_commands("kinetics", tmp_path)[2], "which its test runs"
+    run_commands([manifest, preprocess, compare, evaluate], capsys)
     assert gb.Dataset(tmp_path / "data").splits == {"train": 8, "val": 2, "test": 3}
     assert_scored_on_ten_windows(tmp_path / "comparison", "mAP")
 
