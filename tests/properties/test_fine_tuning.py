@@ -10,6 +10,7 @@ import gblend as gb
 from gblend.process.logs import redirect_log
 from gblend.runs.finished_runs import read_run
 from gblend.storage.documents import read_lines
+from gblend.training.step import set_modes
 from tests.support.encoder_kinds import CLASSES, KINDS, write_still_videos
 from tests.support.trained_runs import history_of, parameters
 
@@ -57,8 +58,16 @@ def test_a_rate_near_zero_keeps_epoch_0_and_a_real_one_changes_the_announced_lay
     )
     changed = {key for key in before if not torch.equal(before[key], after[key])}
     ((count, layers),) = re.findall(r"trains ([\d,]+) of [\d,]+ parameters: ([^;\n]+)", "\n".join(lines))
-    names = dict(gb.load_network(tmp_path / "real").network.encoders[kind.modality].network.named_parameters())
+    model = gb.load_network(tmp_path / "real").network
+    names = dict(model.encoders[kind.modality].network.named_parameters())
     announced = {key for key in names for layer in layers.split(", ") if f"{key}.".startswith(f"{layer}.")}
     assert changed == announced
     assert announced == {key for key in names if re.match(kind.last_layers, key)}
     assert sum(before[key].numel() for key in changed) == int(count.replace(",", ""))
+
+    encoder = model.encoders[kind.modality].requires_grad_(True)  # So every layer is one that trains.
+    inputs = torch.randn(2, *encoder.example().shape[1:])
+    measured = encoder(inputs)
+    model.keep_measured_features()
+    set_modes(model)
+    torch.testing.assert_close(encoder(inputs), measured)

@@ -164,11 +164,13 @@ def set_training_mode(network: nn.Module) -> None:
 def train_as_measured(encoder: nn.Module) -> None:
     """Let an encoder in training mode compute the features of eval mode: with its stored statistics, without dropout.
 
-    Other layers with parameters of their own stay as they are. In eval mode, cuDNN's recurrent layers have no backward
-    pass, and some attention layers of timm cache their biases.
+    Two kinds of layers keep their mode. In eval mode, cuDNN's recurrent layers have no backward pass, and some
+    attention layers of timm cache their biases.
     """
     for part in encoder.modules():
-        if getattr(part, "track_running_stats", False) or not [*part.parameters(recurse=False)]:
+        if isinstance(part, nn.RNNBase):
+            part.dropout = 0.0
+        elif not hasattr(part, "attention_bias_cache"):
             part.training = False
 
 
