@@ -111,7 +111,8 @@ def _of_run(path: str) -> TrainedWith | None:
 @cache  # A run makes its model several times.
 def warn_of_other_network(path: str, trained: TrainedWith, *, pooling: str, eps: float) -> None:
     """Warn of the differences between a visual trunk and the network of its weights, which no shape would reveal."""
-    for flag, theirs, ours in (("pooling", trained.pooling, pooling), ("batch-norm-eps", trained.eps, eps)):
+    their_pooling = pooling if trained.has_either_pooling else trained.pooling
+    for flag, theirs, ours in (("pooling", their_pooling, pooling), ("batch-norm-eps", trained.eps, eps)):
         if theirs != ours:
             logger.warning(
                 f"warning: {path} needs --model.visual-{flag} {theirs} to give the features of {trained.source}, and "

@@ -7,6 +7,7 @@ nothing that the file names is imported or called.
 """
 
 import io
+import pickle
 import pickletools
 import re
 import threading
@@ -45,8 +46,10 @@ class WeightFile:
     """The text of the configuration that MMAction2 stores in ``meta``, if the file has it."""
 
 
-class _Placeholder:
-    """Replaces an object of another library, and keeps nothing of it."""
+class _Placeholder(list[object]):
+    """Replaces an object of another library. It is a list, so that the items of a ``deque`` or a list can be added."""
+
+    __hash__ = object.__hash__  # pyright: ignore[reportAssignmentType] - The object may be a key.
 
     def __init__(self, *_: object) -> None:
         pass
@@ -74,6 +77,12 @@ def parse_weight_file(data: bytes, *, path: str) -> WeightFile:
                 f"{path} is a Caffe2 pickle, which gblend does not read; use the .pth file of the same network from "
                 "VMZ's PyTorch port or MMAction2, or convert it with utilities/model_conversion of VMZ"
             ) from None
+        if isinstance(error, pickle.UnpicklingError):
+            raise InputError(
+                f"{path} cannot be read as weights without running code from it, for example because it has a "
+                "subclass of dict beside its tensors; if you trust the file, read it with torch.load(FILE, "
+                "weights_only=False), and store its state dict alone with torch.save"
+            ) from error
         raise InputError(
             f"{path} cannot be read as weights: its {len(data):,} bytes are no whole file of torch.save, or its "
             "tensors cannot be unpickled without running code; copy it again, or store the state dict alone with "

@@ -68,6 +68,8 @@ class TrainedWith:
     """Whose network it is, for messages."""
     pooling: Literal["max", "none"]
     """The pooling after the stem."""
+    has_either_pooling: bool = False
+    """Whether the library also makes the network with the other pooling, so that a user may well choose that one."""
     eps: float = DEFAULT_EPS
     """The eps of BatchNorm."""
     normalization: Normalization | None = None
@@ -199,11 +201,11 @@ def _of_video_model(state: State) -> TrainedWith:
     if spatial is None or spatial.dim() != 5 or len(spatial) != matched_width(spatial.shape[1], spatial.shape[1]):
         return TrainedWith(source="torchvision", pooling="none", windows=Windows(frames=(16,), fps=15.0, crop_px=112))
     if "stages.0.0.convs.2.0.weight" in state:  # Bottlenecks, as in R(2+1)D-152.
-        caveat = (
-            "has the layout of VMZ's R(2+1)D-152, which the PyTorch port pools after the stem; VMZ's model zoo lists "
-            "it with 32 frames of 112 px, and its converter does not pool, as --model.visual-pooling none"
+        # The published weights were trained without pooling: VMZ's converter has none, and at their 112 px, Caffe2's
+        # last layer averages 7x7 cells. Yet the port's ``r2plus1d_152`` pools by default, as do models trained with it.
+        return replace(
+            vmz, pooling="none", has_either_pooling=True, windows=Windows(frames=(32,), fps=15.0, crop_px=112)
         )
-        return replace(vmz, windows=None, caveats=(caveat,))
     return replace(vmz, pooling="none", windows=Windows(frames=(8, 32), fps=15.0, crop_px=112))
 
 

@@ -198,9 +198,14 @@ FAMILIES = {
         settings={"visual_block": "r2plus1d"},
     ),
     "VMZ R(2+1)D-152": Family(
-        make=lambda: video_network(video.Bottleneck, matched_2plus1d, pools=True),
+        make=lambda: video_network(video.Bottleneck, matched_2plus1d, pools=False),
         eps=1e-3,
         settings={"visual_block": "r2plus1d", "visual_residual": "bottleneck"},
+    ),
+    "VMZ R(2+1)D-152 with use_pool1": Family(
+        make=lambda: video_network(video.Bottleneck, matched_2plus1d, pools=True),
+        eps=1e-3,
+        settings={"visual_block": "r2plus1d", "visual_residual": "bottleneck", "visual_pooling": "max"},
     ),
     "MMAction2 ir-CSN": csn("ir_csn", store=mmaction_file, eps=1e-3, statistics=IMAGENET),
     "MMAction2 ip-CSN": csn("ip_csn", store=with_config(CSN_CONFIG), eps=1e-3),

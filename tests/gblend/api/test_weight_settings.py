@@ -95,6 +95,23 @@ def test_a_run_hands_them_on(started, data, tmp_path, setting):
     assert (features(gb.load_network(tmp_path).network) - expected).norm() < 1e-3 * expected.norm()
 
 
+def test_a_file_replaces_the_trunk_of_a_source_run_with_its_eps_and_normalization(started, data, tmp_path):
+    family = FAMILIES["PyTorchVideo CSN"]
+    expected, settings = family.publish(tmp_path / "csn.pth", FRAMES), family.model_settings(tmp_path / "csn.pth")
+    run = gb.fit(data, recipe(settings), method="naive", init=started[0], out=tmp_path / "run")
+    assert (features(gb.load_network(run.path).network) - expected).norm() < 1e-3 * expected.norm()
+
+
+@pytest.mark.parametrize("name", ["VMZ R(2+1)D-152", "VMZ R(2+1)D-152 with use_pool1"])
+def test_neither_pooling_of_r2plus1d_152_gets_a_warning(name, data, tmp_path, lines):
+    FAMILIES[name].publish(file := tmp_path / "r2plus1d.pth", FRAMES)
+    config = resolve_config(recipe(FAMILIES[name].model_settings(file)), data=data, out=f"{tmp_path}/run")
+    gb.make_model(("rgb",), 2, config.model, seed=0)
+    taken, windows = lines
+    assert "gets the settings of VMZ's port" in taken
+    assert "read 32 frames of 112 px" in windows
+
+
 def test_a_checkpoint_without_its_run_gets_a_note_on_eps(started, data, tmp_path, lines):
     run, settings, _ = started
     copy = {"model.visual_weights": shutil.copy(f"{run.path}/checkpoint.pt", tmp_path)}

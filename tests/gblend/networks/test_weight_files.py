@@ -33,6 +33,14 @@ class ConfigDict(dict):
     pass
 
 
+class Options(dict):
+    pass
+
+
+class Steps(list):
+    pass
+
+
 def touch(path: Path) -> None:
     path.touch()
 
@@ -68,6 +76,7 @@ def test_objects_beside_the_state_dict_are_skipped_and_not_run(key, is_zip, tmp_
         "message_hub": {"loss": History(), "counts": collections.defaultdict(list, a=[1])},
         "args": argparse.Namespace(rate=0.1),
         "cfg": ConfigDict(a=ConfigDict(b=1)),
+        "meters": {History(): collections.deque([1.0, 2.0], maxlen=5), History(): Steps([1])},
         "hook": WritesFile(tmp_path / "ran"),
         key: STATE,
     }
@@ -77,6 +86,12 @@ def test_objects_beside_the_state_dict_are_skipped_and_not_run(key, is_zip, tmp_
     assert file.mmaction_config == "a = 1"
     assert not (tmp_path / "ran").exists()
     assert {*torch.serialization.get_safe_globals()} == allowed
+
+
+@pytest.mark.parametrize("is_zip", [True, False])
+def test_a_whole_file_that_needs_its_code_is_not_called_damaged(is_zip):
+    data = saved({"state_dict": STATE, "options": Options(a=1)}, _use_new_zipfile_serialization=is_zip)
+    assert refusal(data).startswith("FILE cannot be read as weights without running code")
 
 
 @pytest.mark.parametrize("protocol", [0, 2, 5])
@@ -98,7 +113,7 @@ def test_a_file_without_a_state_dict_is_told_the_keys(content):
 @given(st.booleans(), st.floats(0, 1, exclude_max=True))
 def test_a_truncated_file_is_refused(is_zip, fraction):
     data = saved({"state_dict": STATE}, _use_new_zipfile_serialization=is_zip)
-    assert "cannot be read as weights" in refusal(data[: int(len(data) * fraction)])
+    assert "no whole file" in refusal(data[: int(len(data) * fraction)])
 
 
 @pytest.mark.parametrize(
