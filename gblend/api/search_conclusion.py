@@ -170,7 +170,6 @@ class Conclusion:
         if is_pending and self.budget.is_over:
             raise TimeLimitError
         compute = self.resources() if is_pending else self.search.compute
-        plans = [replace(plan, group=self.search.out) for plan in plans]
         train_plans(plans, compute, storage=f"{self.search.out}/{folder}", deadline_s=self.budget.deadline_s)
 
 

@@ -225,6 +225,7 @@ def train_comparison(
             compute=compute,
             recipe=resolved.preset,
             directory_of=lambda run: f"{out}/runs/{run.name}",
+            group=out,
         )
         each_fold = {fold: (seed,) for seed, fold in enumerate(resolved.folds)} or {config.fold: seeds}
         with resolved.explain_errors():
@@ -239,7 +240,7 @@ def train_comparison(
         if not run_names(out):
             warn_of_late_changes(config, resolved.schedule)
         logger.info(f"comparing {_planned(plans, names, seeds=seeds, folds=folds)}")
-        _train([replace(plan, group=out) for plan in plans], compute, out)
+        _train(plans, compute, out)
         runs = [read_run(run.directory, config.predict_by, config.measure_by) for plan in plans for run in plan.runs]
         comparison = Comparison(compare_runs(runs), path=out, data=data, commands=commands)
         save(comparison, out)

@@ -209,6 +209,7 @@ def open_search(
         compute=compute,
         recipe=defaults,
         directory_of=lambda run: f"{out}/final/{run.name}",
+        group=out,
     )
     begun = read_search(out)
     search = Search(

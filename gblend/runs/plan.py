@@ -14,6 +14,7 @@ from torch.autograd.graph import saved_tensors_hooks
 
 from gblend.config import ComputeConfig, TrainConfig
 from gblend.config.custom_code import MOVE_TO_MODULE, require_importable
+from gblend.config.versions import VERSION
 from gblend.data.batches import training_batches
 from gblend.data.run_data import RunData, load_run_data
 from gblend.data.shared_loader import LoaderSettings
@@ -32,7 +33,14 @@ from gblend.runs.leaks import seen_by, training_leaks
 from gblend.runs.loggers import require_packages
 from gblend.runs.memory_count import MEASURED_CLIPS, empty_inputs
 from gblend.runs.progress import branch_epochs, network_epochs
-from gblend.runs.run_files import finished_run, identifying_settings, join_refusals, run_settings, settings_to_keep
+from gblend.runs.run_files import (
+    finished_run,
+    identifying_settings,
+    join_refusals,
+    run_settings,
+    settings_to_keep,
+    version_of_job,
+)
 from gblend.runs.source_run import describe_start, start_model
 from gblend.runs.unused_settings import RunFacts
 from gblend.schemas.run import CONFIG_FILE, RESULT_FILE, STATE_DIRECTORY
@@ -93,6 +101,8 @@ class Plan:
     """Tells the plan's runs from runs of other plans with the same methods and seeds, in messages and log services."""
     group: str = ""
     """Directory of the comparison or the search that its runs belong to, if any."""
+    settings_version: int = VERSION
+    """That of the runs that have not begun. It is an earlier one if an earlier release began the work."""
     facts: RunFacts | None = None
     """For the warnings about unused settings. None if all runs have finished, because no model is made then."""
 
@@ -123,12 +133,13 @@ def make_plan(
     later_methods: Sequence[str] = (),
     test: Literal["scored", "hidden"] = "scored",
     recipe: TrainConfig | None = None,
+    group: str = "",
 ) -> Plan:
     """Check data, settings and run directories, and put the runs in order.
 
     ``later_methods`` are methods of other runs that will build on the planned runs. Settings that only those methods
     read are accepted, and so are the settings of ``recipe``. All run directories with other settings are named in one
-    `OtherRunsError`.
+    `OtherRunsError`. ``group`` is `Plan.group`.
     """
     if not methods or not seeds:
         raise InputError(f"at least one method and one seed are needed, got {list(methods)} and {list(seeds)}")
@@ -179,8 +190,9 @@ def make_plan(
     if config.blend.rivals == "former" and any(find_method(name).has_former_variant for name in unfinished):
         logger.warning("note: ogm-ge and mmpareto continue as 0.3.0 had them; the published ones need another --out")
     variants = {repr(own): own for own in (with_own_settings(name, config) for name in unfinished)}
-    start, leaks = _describe_source(loaded, config, data) if config.init and unfinished else ("", [])
-    networks = [_check_network(loaded, own, compute, unfinished) for own in variants.values()]
+    version = version_of_job(group, (run.directory for run in runs))
+    start, leaks = _describe_source(loaded, config, data, version) if config.init and unfinished else ("", [])
+    networks = [_check_network(loaded, own, compute, unfinished, version) for own in variants.values()]
     return Plan(
         data=data,
         # Labels may be corrected while the runs are trained, and all of them need the same ones.
@@ -194,6 +206,8 @@ def make_plan(
         notes=(*loaded.notes, *leaks),
         leaks=tuple(leaks),
         start=start,
+        group=group,
+        settings_version=version,
         facts=_run_facts(loaded, networks) if networks else None,
     )
 
@@ -268,9 +282,9 @@ def _with_workers_so_far(compute: ComputeConfig, runs: Sequence[PlannedRun]) -> 
     return compute
 
 
-def _describe_source(loaded: RunData, config: TrainConfig, data: str) -> tuple[str, list[str]]:
+def _describe_source(loaded: RunData, config: TrainConfig, data: str, settings_version: int) -> tuple[str, list[str]]:
     """Return `Plan.start`, and notes on the clips that the source run has trained on."""
-    start = start_model(loaded, config, seed=0)
+    start = start_model(loaded, config, seed=0, settings_version=settings_version)
     assert loaded.inputs is not None
     leaks = training_leaks(seen_by(config.init, data=data), loaded)
     return describe_start(start, config, loaded.inputs.with_encoders(data)), leaks
@@ -308,10 +322,10 @@ def _run_facts(loaded: RunData, networks: Sequence[_CheckedNetwork]) -> RunFacts
 
 
 def _check_network(
-    loaded: RunData, config: TrainConfig, compute: ComputeConfig, methods: Sequence[str]
+    loaded: RunData, config: TrainConfig, compute: ComputeConfig, methods: Sequence[str], settings_version: int
 ) -> _CheckedNetwork:
     """Make the model once, so that an invalid one fails before a worker starts."""
-    network = start_model(loaded, config, seed=0).model
+    network = start_model(loaded, config, seed=0, settings_version=settings_version).model
     require_audio_rate(network, loaded.spec)
     for modality, encoder in network.encoders.items():
         if isinstance(encoder, PretrainedEncoder) and encoder.fewest_frames > config.input.frames:

@@ -60,13 +60,13 @@ def run_settings(spec: RunSpec, config: TrainConfig, data: RunData, data_path: s
     }
 
 
-def version_of_job(group: str, needed: Iterable[str]) -> int:
-    """Return the settings version of a new run, given its comparison or search and the runs that it builds on.
+def version_of_job(group: str, runs: Iterable[str]) -> int:
+    """Return the settings version of a new run, given its comparison or search and the directories of its job.
 
     In work that an earlier release began, it trains like the other runs, whose checkpoints it may also take over. The
     defaults of still earlier versions are kept as settings.
     """
-    files = [f"{directory}/{CONFIG_FILE}" for directory in needed]
+    files = [f"{directory}/{CONFIG_FILE}" for directory in runs]
     if group:
         folders = (f"{group}/runs", f"{group}/probes")
         files += [f"{group}/{SEARCH_FILE}"]

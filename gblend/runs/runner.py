@@ -120,6 +120,8 @@ class Runner:
     """Directory of the comparison or the search that the runs belong to, by which log services group them."""
     objectives: Mapping[int, float] | None = None
     """A further curve for log services, by epoch, to which ``after_epoch`` adds the value of each epoch."""
+    settings_version: int | None = None
+    """That of runs that have not begun (`gblend.config.versions`). None: that of ``group`` and of the needed runs."""
 
     def __post_init__(self) -> None:
         if self.data.inputs is not None:
@@ -145,7 +147,7 @@ class Runner:
 
     def _run(self, spec: RunSpec, directory: str, needed: Mapping[str, str]) -> RunResult:
         settings = run_settings(spec, self.config, self.data, self.data_path)
-        settings[VERSION_KEY] = version_of_job(self.group, needed.values())
+        settings[VERSION_KEY] = self.settings_version or version_of_job(self.group, needed.values())
         finished = finished_run(directory, settings, self.data.checksums)
         # Another node may not have downloaded the weights yet, and so lack their checksum.
         settings = json.loads(

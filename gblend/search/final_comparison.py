@@ -142,7 +142,9 @@ def plan_rows(
         def run_directory(run: RunSpec, directory: str = directory) -> str:
             return f"{directory}/{run.name}"
 
-        plan = make_plan(data, config, [row.method], seeds, compute=compute, directory_of=run_directory, recipe=recipe)
+        plan = make_plan(
+            data, config, [row.method], seeds, compute=compute, directory_of=run_directory, recipe=recipe, group=out
+        )
         label = {row.method: "", PAPER_SCHEDULE: paper_label(config.to_json())}.get(name, name)
         rows[name] = Row(name=name, method=row.method, plan=replace(plan, label=label))
     return list(rows.values())

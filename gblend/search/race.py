@@ -133,6 +133,7 @@ def plan_race(search: Search, trial: Trial, seeds: Sequence[int]) -> Plan:
         directory_of=lambda run: f"{search.out}/{RACE_DIRECTORY}/{trial.number:04d}/{run.name}",
         test="hidden",
         recipe=search.recipe,
+        group=search.out,
     )
     return replace(plan, label=f"trial {trial.number}")
 

@@ -195,9 +195,10 @@ def add_trial(
             directory_of=lambda spec: f"{directory}/{spec.name}",
             later_methods=[Online().name],
             test="hidden",
+            group=search.out,
         )
         for planned in plan.unfinished:
-            queue.add(TrainRun(plan=replace(plan, group=search.out), run=planned))
+            queue.add(TrainRun(plan=plan, run=planned))
     queue.add(
         TrialTask(
             number=number,
