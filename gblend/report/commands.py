@@ -113,6 +113,9 @@ def _read_by(methods: Sequence[str], changed: dict[str, Any], config: Mapping[st
 SMALL_SHARE = 0.05
 """Share of the training clips that is enough to join heads."""
 
+NEGLIGIBLE_RATE = 1e-12
+"""A learning rate that leaves fitted heads and their encoders as they are."""
+
 
 EXAMPLE_IMAGE = "photo.jpg"
 """Name of an image in commands for users."""
@@ -170,9 +173,12 @@ def final_settings(run: FinishedRun, data: str) -> dict[str, Any]:
     """
     settings = {**with_defaults(run.config), ANNOTATIONS_FILE: "", PREDICT_BY: run.result.predict_by, "fold": ""}
     info = find_dataset_info(data)
-    if settings["patience"] and info is not None and "val" not in info.splits:  # Only the folds had a val.
-        kept = run.result.kept_epoch
-        epochs = run.result.epochs if kept is None else max(kept, 1)  # A run cannot end at epoch 0.
+    lacks_val = info is not None and "val" not in info.splits  # At most the folds had a val.
+    if lacks_val and run.result.kept_epoch == 0:  # A run cannot end at epoch 0, so its one epoch must change nothing.
+        optim = {**settings["optim"], "learning_rate": NEGLIGIBLE_RATE}
+        settings |= {"patience": 0, "epochs": 1, "later": [], "optim": optim}
+    elif lacks_val and settings["patience"]:
+        epochs = run.result.kept_epoch or run.result.epochs
         later = [change for change in settings["later"] if parse_change(change).epoch < epochs]
         settings |= {"patience": 0, "epochs": epochs, "later": later}
     alone, method = modality_of_row(name_in_row(run.result.method)), method_of_row(run.result.method)

@@ -71,9 +71,9 @@ def without_diverged_scores(run: FinishedRun) -> RunResult:
 
 
 def was_still_improving(run: FinishedRun) -> bool:
-    """Whether a run with ``patience`` reached its last epoch before early stopping ended it."""
-    patience, kept = run.config.get("patience", 0), run.result.kept_epoch
-    return patience > 0 and kept is not None and run.result.epochs - kept < patience
+    """Whether a run with ``patience`` reached its last epoch before early stopping ended it, and gained at all."""
+    patience, kept = run.config.get("patience", 0), run.result.kept_epoch or 0
+    return patience > 0 and kept > 0 and run.result.epochs - kept < patience
 
 
 def require_useful(run: FinishedRun) -> None:
