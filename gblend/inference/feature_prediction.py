@@ -18,6 +18,7 @@ from gblend.errors import InputError
 from gblend.inference.clip_prediction import predict_windows
 from gblend.inference.computing import computing
 from gblend.inference.loaded_model import LoadedModel
+from gblend.inference.needed_modalities import needed_modality_note
 from gblend.inference.prediction import LONG_CLIP, Prediction, prediction_of
 from gblend.pipelines.annotations.column_names import find_table_columns, is_annotation
 from gblend.pipelines.decoding.clip_types import ClipFailure, DecodeLimits
@@ -156,8 +157,15 @@ def predict_features(clips: Iterable[FeatureClip], model: LoadedModel) -> Iterat
                 yield Prediction(file=clip.name, error=clip.failure.message, reason=clip.failure.reason)
                 continue
             heads, parts = next(results)
-            note = f"{LONG_CLIP}: mean of {len(parts)} windows" if len(parts) > 1 else ""
-            yield prediction_of(heads, trained, file=clip.name, note=note, note_kinds={"long-clip": len(parts) > 1})
+            long = f"{LONG_CLIP}: mean of {len(parts)} windows" if len(parts) > 1 else ""
+            needed = needed_modality_note(parts, trained)
+            yield prediction_of(
+                heads,
+                trained,
+                file=clip.name,
+                note="; ".join(filter(None, [needed, long])),
+                note_kinds={"long-clip": bool(long), "needs-modality": bool(needed)},
+            )
 
 
 def _fitted(clip: FeatureClip, specs: Specs) -> FeatureClip:

@@ -18,7 +18,8 @@ from gblend.inference.feature_prediction import FeatureClip, predict_features
 from gblend.inference.file_decoding import FileDecoder
 from gblend.inference.file_reading import DecodedSource, read_file, read_one_by_one
 from gblend.inference.loaded_model import LoadedModel
-from gblend.inference.muted_audio import NEEDS_AUDIO, audio_notes
+from gblend.inference.muted_audio import audio_notes
+from gblend.inference.needed_modalities import UNRELIABLE, needed_modality_note
 from gblend.inference.prediction import Prediction, prediction_of
 from gblend.inference.sources import Source
 from gblend.pipelines.decoding.clip_types import (
@@ -43,7 +44,8 @@ COUNTED_NOTES = {
     "no-speech": NO_SPEECH,
     "silent-audio": "the audio is silent",
     "without-audio": "there is no audio to read, so the other modalities predict",
-    "needs-audio": f"{NEEDS_AUDIO}; train with --modality-dropout 0.3, or with a method that has a head per modality",
+    "needs-modality": UNRELIABLE.format("a modality that they lack")
+    + "; train with --modality-dropout 0.3, or with a method that has a head per modality",
 }
 TOO_LONG = "the clip lasts longer than {:g} s; add --stride-s 1, or raise --limits.max-duration-s"
 
@@ -196,13 +198,19 @@ def describe_prediction(
     assert decoded is not None, "it has windows"
     is_speechless = without_speech(windows.clips[0], model.encoders())
     of_audio = audio_notes([decoded] if isinstance(decoded, EncodedClip) else decoded.clips, model.trained)
-    notes = [decoded.note, file.text_note, *of_audio.values(), windows.note, NO_SPEECH if is_speechless else ""]
+    needed = needed_modality_note(windows.clips, model.trained)
+    notes = [decoded.note, file.text_note, *of_audio.values(), needed, windows.note, NO_SPEECH if is_speechless else ""]
     prediction = prediction_of(
         heads,
         model.trained,
         file=file.source.name,
         note="; ".join(filter(None, notes)),
-        note_kinds={"long-clip": bool(windows.note), "no-speech": is_speechless, **dict.fromkeys(of_audio, True)},
+        note_kinds={
+            "long-clip": bool(windows.note),
+            "no-speech": is_speechless,
+            **dict.fromkeys(of_audio, True),
+            "needs-modality": bool(needed),
+        },
         duration_s=decoded.presence["duration_s"] if isinstance(decoded, EncodedClip) else decoded.cut.duration_s,
     )
     return _of_clip(prediction, file.source)

@@ -14,8 +14,6 @@ AUDIO = ("waveform", "logmel")
 
 SILENT_DBFS = 20 * math.log10(SILENT_PEAK)
 
-NEEDS_AUDIO = "the prediction is unreliable, because the fused head has hardly been trained without audio"
-
 
 def is_muted(clip: EncodedClip) -> bool:
     """Tell whether a clip has frames, and audio that is silent."""
@@ -41,13 +39,4 @@ def audio_notes(windows: Sequence[EncodedClip], trained: TrainedNetwork) -> dict
     lacks_track = not any(each.presence["has_audio"] for each in windows)
     if (muted and trained.inputs.masks_silence) or (lacks_track and trained.config.missing_in_training == "zero"):
         notes["without-audio"] = "predicted from the other modalities"
-        if _needs_audio(trained):
-            notes["needs-audio"] = NEEDS_AUDIO
     return notes
-
-
-def _needs_audio(trained: TrainedNetwork) -> bool:
-    """Tell whether the fused head has not learned to do without audio, and no other heads stand in for it."""
-    embedded = trained.inputs.encoders
-    read = {embedded[name].reads if name in embedded else name for name in trained.result.needed_modalities}
-    return not trained.model.stand_in_without and not read.isdisjoint(AUDIO)

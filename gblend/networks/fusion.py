@@ -29,10 +29,10 @@ FEATURE_MEANS = "feature_means"
 
 
 class FillingFusion(nn.Module):
-    """A fusion of vectors that can put the mean features of a modality in the place of its zeros.
+    """A fusion of vectors that gets the mean features of a modality for the clips that lack it (`filled`).
 
     A fitted head needs that. Its weights are large, because features vary little around their mean, and zeros are many
-    standard deviations away. Without `set_means`, the zeros stay.
+    standard deviations away. Without `set_means`, the zeros stay. So do those that a method puts there itself.
     """
 
     feature_means: Tensor | None
@@ -46,12 +46,17 @@ class FillingFusion(nn.Module):
         """Keep the means of all modalities, side by side. None makes room for them in the state dict."""
         self.feature_means = torch.zeros(sum(self.dims)) if means is None else means.clone()
 
-    def filled(self, features: Sequence[Tensor]) -> list[Tensor]:
-        """Return the features, with the means in the rows of zeros."""
+    def filled(self, features: Sequence[Tensor], present: Sequence[Tensor | None]) -> list[Tensor]:
+        """Return the features by modality, with the means for the clips that are not ``present``. None: all are."""
         if self.feature_means is None:
             return list(features)
-        pairs = zip(features, self.feature_means.split(self.dims), strict=True)
-        return [torch.where((x != 0).any(dim=1, keepdim=True), x, mean.to(x.dtype)) for x, mean in pairs]
+        filled = []
+        for x, mask, mean in zip(features, present, self.feature_means.split(self.dims), strict=True):
+            if mask is not None:
+                is_known = mask.to(x.device, non_blocking=True) | (x != 0).any(dim=1)  # A hook may impute features.
+                x = torch.where(is_known[:, None], x, mean.to(x.dtype))
+            filled.append(x)
+        return filled
 
 
 class Concat(FillingFusion):
@@ -63,7 +68,7 @@ class Concat(FillingFusion):
 
     def forward(self, features: Sequence[Tensor]) -> Tensor:
         """Map (batch, dim) per modality to (batch, sum of dims)."""
-        return torch.cat(self.filled(features), dim=1)
+        return torch.cat(list(features), dim=1)
 
 
 class SqueezeGate(FillingFusion):
@@ -83,7 +88,7 @@ class SqueezeGate(FillingFusion):
 
     def forward(self, features: Sequence[Tensor]) -> Tensor:
         """Map (batch, dim) per modality to (batch, sum of dims)."""
-        joined = torch.cat(self.filled(features), dim=1)
+        joined = torch.cat(list(features), dim=1)
         return joined * self.excite(joined)
 
 
@@ -110,7 +115,6 @@ class NonLocalGate(FillingFusion):
 
     def forward(self, features: Sequence[Tensor]) -> Tensor:
         """Map (batch, dim) per modality to (batch, sum of dims)."""
-        features = self.filled(features)
         q, k, v = (
             torch.stack([layer(x) for layer, x in zip(layers, features, strict=True)], dim=1)
             for layers in (self.query, self.key, self.value)
@@ -139,7 +143,7 @@ class LowRank(FillingFusion):
     def forward(self, features: Sequence[Tensor]) -> Tensor:
         """Map (batch, dim) per modality to (batch, output_dim)."""
         product: Tensor | None = None
-        for x, factor in zip(self.filled(features), self.factors, strict=True):
+        for x, factor in zip(features, self.factors, strict=True):
             term = torch.einsum("bi,rio->bro", F.pad(x, (0, 1), value=1.0), factor)
             product = term if product is None else product * term
         assert product is not None

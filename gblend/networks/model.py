@@ -185,7 +185,8 @@ class BlendModel(nn.Module):
     def with_stand_in(self, outputs: dict[str, Tensor], present: Mapping[str, Tensor] | None) -> dict[str, Tensor]:
         """Return the logits by branch, with other fused logits for the clips that lack one of ``stand_in_without``.
 
-        These are the mean logits of the heads of the modalities that the clip has.
+        These are the mean logits of the heads of the modalities that the clip has. They also replace those of a
+        refitted head among the ``outputs``, which has trained on the same clips as the fused head.
         """
         if present is None or not self.stand_in_without:
             return outputs
@@ -193,7 +194,8 @@ class BlendModel(nn.Module):
         total = torch.stack([torch.where(mask, outputs[name], 0.0) for name, mask in has.items()]).sum(dim=0)
         count = torch.stack([*has.values()]).sum(dim=0).clamp(min=1)
         is_known = torch.stack([has[name] for name in self.stand_in_without]).all(dim=0)
-        return outputs | {FUSED: torch.where(is_known, outputs[FUSED], total / count)}
+        fused = [name for name in outputs if name not in self.encoders]
+        return outputs | {name: torch.where(is_known, outputs[name], total / count) for name in fused}
 
     def read(
         self,
@@ -220,7 +222,7 @@ class BlendModel(nn.Module):
             yield name, values
 
     def fused_logits(self, features: Mapping[str, Tensor], modalities: Collection[str]) -> Tensor:
-        """Return the logits of the fused head if clips had only some modalities, in eval mode and without gradients.
+        """Return the logits of the fused head with zeros for all but some modalities, in eval mode, without gradients.
 
         ``features`` are those of all encoders. The result is (batch, classes), with the classes of all tasks in turn.
         """
@@ -278,7 +280,10 @@ class BlendModel(nn.Module):
             assert self.fusion is not None
             masks = [mask for name in features if (mask := present[name]) is not None]
             has_any = torch.stack(masks).any(dim=0) if masks else None
-            return _apply_where_present(has_any, self.fusion, list(features.values()))
+            values = list(features.values())
+            if isinstance(self.fusion, FillingFusion):
+                values = self.fusion.filled(values, [present[name] for name in features])
+            return _apply_where_present(has_any, self.fusion, values)
         if head in self.ends:
             return _apply_where_present(present[head], self.ends[head], features[head])
         return features[head]

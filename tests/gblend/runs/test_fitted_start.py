@@ -10,10 +10,14 @@ import torch
 
 import gblend as gb
 from gblend.api.settings import resolve_config
+from gblend.data.batches import Batch
 from gblend.methods import RunSpec
-from gblend.networks.backbones.encoder import load_backbone
+from gblend.methods.ogm_ge import score_sums
+from gblend.networks.backbones.encoder import load_backbone, train_as_measured
 from gblend.networks.model import make_model
 from gblend.process.logs import redirect_log
+from gblend.report.commands import final_settings
+from gblend.results.run_notes import was_still_improving
 from gblend.runs.finished_runs import read_run
 from gblend.runs.runner import Runner
 from gblend.storage.documents import read_lines
@@ -23,6 +27,7 @@ from tests.support.image_models import write_dinov2
 from tests.support.interrupted_runs import assert_same_files, assert_same_run, stop_before, stop_repeatedly
 from tests.support.local_probes import LocalProbes
 from tests.support.media import steady, write_media
+from tests.support.shards import gradient_clip, write_dataset
 from tests.support.small_classifiers import RED, image
 from tests.support.tiny import tiny_config, tiny_data
 from tests.support.trained_runs import history_of, parameters
@@ -127,6 +132,26 @@ def test_a_run_that_is_stopped_before_its_first_step_gives_its_fitted_heads(vect
     assert json.loads(evaluation.read_text())["heads"]["fused"]["metrics"]["accuracy"] > 0.7
 
 
+@pytest.mark.parametrize("patience", [0, 5])
+def test_the_advice_after_a_run_that_keeps_epoch_0_is_not_to_train_more(vectors, tmp_path, patience):
+    gb.fit(vectors, SPOILED.with_settings({"patience": patience}), out=tmp_path / "run", compute=HERE)
+    run = read_run(str(tmp_path / "run"))
+    assert not was_still_improving(run)
+    assert final_settings(run, vectors.path)["optim"]["learning_rate"] == 3.0
+    without_val = write_dataset(tmp_path / "data", {"train": [gradient_clip("only")]})
+    settings = final_settings(run, without_val)
+    assert (settings["epochs"], settings["patience"], settings["optim"]["learning_rate"]) == (1, 0, 1e-12)
+
+
+def test_layers_with_dropout_of_their_own_train_on_the_features_of_eval_mode():
+    attention = torch.nn.TransformerEncoderLayer(8, 2, dim_feedforward=8, dropout=0.5)
+    encoder, inputs = torch.nn.Sequential(attention, torch.nn.GRU(8, 8, 2, dropout=0.5)), torch.randn(4, 2, 8)
+    measured = encoder.eval()(inputs)
+    train_as_measured(encoder.train())
+    torch.testing.assert_close(encoder(inputs), measured)
+    assert encoder[1].training  # cuDNN needs that for a backward pass.
+
+
 def test_built_in_encoders_get_the_statistics_of_their_batches_before_their_heads_are_fitted(tmp_path):
     """With all clips in one batch, the first step has the features of eval mode, but for the noise of its windows."""
     settings = {"model.head_init": "regression", "model.fused_dropout": 0.0, "optim.learning_rate": 1e-12}
@@ -165,6 +190,26 @@ def test_the_head_of_the_remaining_modality_predicts_if_hardly_any_training_clip
     assert heads["fused"] == heads["a"]
 
 
+def test_it_also_predicts_for_a_refitted_head(tmp_path):
+    features = far_from_zero(lacking=np.flatnonzero(SPLITS == "test"))
+    config = WITH_ZEROS.with_settings({"blend.refit_epochs": 1})
+    gb.fit(write_features(tmp_path, features), config, out=tmp_path / "run", compute=HERE)
+    result = result_of(tmp_path / "run")
+    assert result.predictions.scores["test"]["refit"].loss_nats == result.scores["test"]["a"].loss_nats
+    inputs = {"a": features["a"][:2], "b": np.zeros((2, 9), np.float32)}
+    outputs = gb.load_network(tmp_path / "run")(inputs, {"a": torch.ones(2) > 0, "b": torch.tensor([False, True])})
+    assert [torch.equal(*pair) for pair in zip(outputs["refit"], outputs["a"], strict=True)] == [True, False]
+
+
+@pytest.mark.parametrize(("method", "kinds"), [("naive", ("needs-modality",)), ("equal", ())])
+def test_a_clip_without_a_column_gets_a_note_unless_another_head_stands_in(vectors, tmp_path, method, kinds):
+    row = np.ones(12, np.float32)
+    with gb.fit(vectors, WITH_ZEROS, method=method, out=tmp_path, compute=HERE) as run:
+        whole, lacking = run.predict({"a": [row, row], "b": [row, None]})
+    assert (whole.note_kinds, lacking.note_kinds) == ((), kinds)
+    assert lacking.note.endswith("trained without b") == bool(kinds)
+
+
 @pytest.mark.parametrize(("lacking", "settings"), [(range(0, 120, 4), {}), ((), {"modality_dropout": 0.3})])
 def test_a_fused_head_that_has_trained_without_a_modality_predicts_itself(tmp_path, lacking, settings):
     data = write_features(tmp_path, far_from_zero(lacking))
@@ -189,6 +234,25 @@ def test_with_fitted_heads_a_fusion_reads_the_mean_features_of_a_missing_modalit
     torch.testing.assert_close(logits, expected, atol=1e-3, rtol=1e-3)
 
 
+def test_with_fitted_heads_the_zeros_of_published_methods_stay_zeros(vectors, tmp_path):
+    gb.fit(vectors, FITTED.with_settings({"model.fused_layers": 0}), method="naive", out=tmp_path, compute=HERE)
+    model, label = gb.load_network(tmp_path).network, torch.arange(3)
+    assert model.fusion.feature_means.any()
+    inputs, present = dict.fromkeys(VECTORS, torch.randn(3, 12)), dict.fromkeys(VECTORS, torch.ones(3) > 0)
+    features = {name: model.encoders[name](inputs[name]) for name in VECTORS}
+    weight, bias = model.heads["fused"].parameters()
+    alone = [x @ part.T for x, part in zip(features.values(), weight.chunk(2, dim=1), strict=True)]
+
+    sums = score_sums(
+        model,
+        features,
+        Batch(arrays=inputs, labels={"": label}, present=present, position=label, enlarged=torch.ones(3)),
+    )
+    torch.testing.assert_close(sums[:, 0, 0], torch.stack([(x + bias / 2).softmax(dim=1).trace() for x in alone]))
+    dropped = model(inputs, present, None, lambda given: {**given, "b": given["b"] * 0})
+    torch.testing.assert_close(dropped["fused"], alone[0] + bias, atol=1e-4, rtol=1e-4)
+
+
 def both_encoders(folder, visual="xclip", **changes):
     audio = KINDS["ast"].config(folder / "ear").model.encoders.waveform
     changes = {"modalities": ["rgb", "waveform"], "model.encoders.waveform": audio, **changes}
@@ -205,7 +269,7 @@ def test_a_video_without_audio_gets_the_head_of_rgb_or_else_a_note(videos, tmp_p
         assert result_of(tmp_path / method).without["waveform"]["val"]["fused"].value == 1
     assert predictions["equal"].top(len(CLASSES)) == predictions["equal"].top(len(CLASSES), by="rgb")
     assert predictions["equal"].note_kinds == ("without-audio",)
-    assert "hardly been trained without audio" in predictions["naive"].note
+    assert "hardly been trained without waveform" in predictions["naive"].note
 
 
 @pytest.mark.slow
@@ -271,6 +335,15 @@ def test_new_runs_of_a_comparison_that_an_earlier_release_began_train_like_its_o
     begin_as_release_0_7_0(compare, tmp_path / "runs" / "equal-s0")
     compare()
     assert [result_of(tmp_path / "runs" / f"equal-s{seed}").kept_epoch for seed in (0, 1)] == [None, None]
+
+
+def test_a_run_that_an_earlier_release_stopped_in_its_first_needed_run_continues_in_one_version(vectors, tmp_path):
+    def train():
+        return gb.fit(vectors, FITTED, method="pretrain+equal", out=tmp_path, compute=HERE)
+
+    begin_as_release_0_7_0(train, tmp_path / "probes" / "uni-a-s0")
+    train()
+    assert [json.loads(file.read_text())["settings_version"] for file in tmp_path.rglob("config.json")] == [5] * 3
 
 
 def test_the_last_block_of_a_loaded_custom_encoder_is_the_one_that_runs_last(vectors, tmp_path):
