@@ -23,7 +23,7 @@ from gblend.pipelines.annotations.notes import ColumnsNote
 from gblend.pipelines.annotations.table import OWN_PREFIX
 from gblend.pipelines.annotations.text_files import plain_name
 from gblend.pipelines.annotations.times import PAIRS, UNREAD_TIMES, find_times, time_meaning
-from gblend.schemas.tables import reserved_columns
+from gblend.schemas.tables import FRAME_RATE, reserved_columns
 from gblend.schemas.task import LABEL_PREFIX
 
 COMMON_NAMES = {
@@ -56,6 +56,9 @@ EVENT_DETAILS = {
     "offset": "fileoffsets fileoffset",
 }
 """Columns that change what a row of events means -> their names."""
+
+RATE_NAMES = (plain_name(FRAME_RATE), "fps", "framerate")
+"""Plain names of a column with the frame rate of each folder, the preferred one first."""
 
 AUDIO_NAMES = "audio audiopath audiofile audiofilename audiouri soundfile wav wavfile wavpath"
 """Names of a column with the audio file of each video."""
@@ -206,12 +209,15 @@ def find_columns(
         for name in reversed(known.split())
         if name in unread
     }
-    described = ["" if given in details.values() else given for given in header]
+    rates = [] if events else [unread[name] for name in RATE_NAMES if name in unread][:1]
+    described = ["" if given in (*details.values(), *rates) else given for given in header]
+    notes = _notes(described, names, units_s)
+    notes += [ColumnsNote(f"the column {name!r} is read for folders of frames") for name in rates]
     return Columns(
         names=tuple(names),
         tasks=tasks,
         units_s=units_s,
-        notes=tuple(_notes(described, names, units_s)),
+        notes=tuple(notes),
         kept=tuple(name or other for name, other in zip(names, own, strict=True)),
         events=events,
         details=details,

@@ -11,6 +11,7 @@ import numpy as np
 import pyarrow as pa
 
 from gblend.errors import InputError
+from gblend.pipelines.annotations.column_names import RATE_NAMES
 from gblend.pipelines.annotations.columns import pc, to_array, to_mask
 from gblend.pipelines.annotations.files import are_media
 from gblend.pipelines.annotations.match_files import base_names, to_plain_paths
@@ -19,10 +20,7 @@ from gblend.pipelines.annotations.text_files import BadRow, plain_name
 from gblend.pipelines.annotations.times import has_decimal_comma, to_seconds
 from gblend.pipelines.media.names import IMAGE_EXTENSIONS, are_frame_folders, split_source
 from gblend.pipelines.media.root import MediaRoot
-from gblend.schemas.tables import FRAME_RATE, FRAME_RATES_HZ
-
-RATE_NAMES = (plain_name(FRAME_RATE), "fps", "framerate")
-"""Plain names of a column with the frame rate of each folder, the preferred one first."""
+from gblend.schemas.tables import FRAME_RATES_HZ
 
 
 def rate_column(annotations: Annotations) -> str:

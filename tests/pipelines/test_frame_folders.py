@@ -104,6 +104,7 @@ def test_a_rate_is_read_like_the_times_of_its_table_and_a_bad_one_is_a_bad_row(t
     table.write_text("path;label;fps;start;end;split\na0;a;23,976;0,25;0,5;train\na1;a;fast;0;0,5;train\n")
     manifest = gb.Manifest.from_table(table, videos=tmp_path, bad_rows="report")
     assert (first_row(manifest)["frames.rate_hz"], first_row(manifest)["start_s"]) == (23.976, 0.25)
+    assert not notes_of(manifest, "not read")
     report = manifest.report
     assert (report.annotated, report.found, report.missing_clips, [row.line for row in report.bad]) == (2, 1, 0, [3])
 
