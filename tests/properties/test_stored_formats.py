@@ -76,7 +76,11 @@ PATHS = st.text(st.characters(codec="utf-8") | st.just("\udce9"))  # How Python 
 
 @given(
     st.builds(
-        SourceRequest, uri=PATHS, clips=CLIPS, modalities=st.just(("rgb",)), audio=st.none() | st.builds(AudioFile)
+        SourceRequest,
+        entry=PATHS.map(MediaRoot(url="videos", follow_links=True, frame_rate_hz=25.0).entry),
+        clips=CLIPS,
+        modalities=st.just(("rgb",)),
+        audio=st.none() | st.builds(AudioFile),
     )
 )
 def test_a_request_reaches_the_decoder(sent):
