@@ -8,6 +8,7 @@ import torch
 import torch.distributed as dist
 import torch.multiprocessing as mp
 
+import gblend as gb
 from gblend.config import ComputeConfig
 from gblend.data.run_data import load_run_data
 from gblend.methods import RunSpec
@@ -15,8 +16,10 @@ from gblend.runs.finished_runs import read_run
 from gblend.runs.plan import make_plan
 from gblend.runs.runner import Runner
 from gblend.workers.train_runs import train_on_cluster
+from tests.support.encoder_kinds import KINDS, write_still_videos
 from tests.support.interrupted_runs import assert_same_run, killing
 from tests.support.tiny_search import CONFIG, write_data
+from tests.support.trained_runs import history_of
 
 UP_TO_THREE = ComputeConfig(workers=3, min_workers=2, restarts=1, checkpoint_every=1)
 """The cluster has room for two of them."""
@@ -60,3 +63,13 @@ def test_as_many_workers_as_there_is_room_for_give_the_bits_of_two_processes_alt
     assert read_run(str(out / ONLINE.name)).result.workers == 2
     assert_same_run(out / ONLINE.name, alone / "run")
     assert [path.name for path in out.iterdir()] == [ONLINE.name], "Ray Train has left something"
+
+
+@pytest.mark.slow
+def test_two_workers_find_a_model_in_a_relative_folder_and_keep_their_fitted_head(ray_session, tmp_path, monkeypatch):
+    monkeypatch.chdir(tmp_path)
+    config = KINDS["timm-resnet"].config(Path("eye"), **{"optim.learning_rate": 1e-12})
+    gb.fit(write_still_videos(tmp_path), config, out="run", compute=ComputeConfig(workers=2))
+    first, last = (record.heldout["rgb"] for record in history_of(tmp_path / "run"))
+    assert first.value == 1
+    assert last.loss_nats == pytest.approx(first.loss_nats, abs=1e-5)
