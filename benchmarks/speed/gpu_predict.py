@@ -123,14 +123,14 @@ def measure_gpu_path(videos: Sequence[Path], work: Path, *, clips: int, rounds: 
         print("pip install torchcodec to compare with a plain pipeline")
     else:
         slow["plain Ray Data"] = _plain_round(window_s, files)
-        quick["plain Ray Data"] = [slow["plain Ray Data"]]
+        quick["plain Ray Data"] = [slow["plain Ray Data"]] * rounds
 
     def medians(value: Callable[[Round], float]) -> list[float]:
         return [statistics.median(map(value, each)) for each in quick.values()]
 
     def over_release(value: Callable[[Round], float]) -> list[float]:
         return [
-            statistics.median(value(one) / value(other) for one, other in zip(each, quick[RELEASE], strict=False))
+            statistics.median(value(one) / value(other) for one, other in zip(each, quick[RELEASE], strict=True))
             for each in quick.values()
         ]
 

@@ -23,7 +23,7 @@ from jaxtyping import Float32, Int
 from gblend.config import InputConfig
 from gblend.data.clip_index import ClipIndex, clip_numbers, require_file
 from gblend.data.crops import resize, scaled_size
-from gblend.data.image_reader import ImageReader
+from gblend.data.image_reader import ImageReader, SharedPackets
 from gblend.data.inputs import custom_inputs, stretch
 from gblend.data.stored_clip import Encoded, StoredClip
 from gblend.schemas import DatasetInfo, FeatureSpec, TensorSpec, feature_file
@@ -40,6 +40,9 @@ Returns their shared cache."""
 
 IMAGES: tuple[Literal["rgb", "flow"], ...] = ("rgb", "flow")
 """Modalities whose images are decoded one by one."""
+
+MAX_OVERLAP = 1.5
+"""Frames of all windows of a clip, over its stored frames, up to which the windows hardly overlap."""
 
 
 def decode_once(
@@ -62,6 +65,23 @@ def decode_once(
         row = make_row if share is None else share("waveform", 1, decoded_bytes(clip, "waveform", config))
         decoded["levels"] = np.frombuffer(row(0, lambda: read_levels(audio).data.cast("B")), dtype=np.int16)
     return replace(clip, height=height, width=width, **decoded)
+
+
+def decode_for_views(
+    clip: StoredClip, modalities: Sequence[str], config: InputConfig, spec: FeatureSpec, *, views: int
+) -> StoredClip:
+    """Return a clip for ``views`` successive windows, as `decode_once` does.
+
+    If they hardly overlap, each converts only its crops of H.264 frames, which takes 0.7 of the time of converting and
+    keeping whole frames.
+    """
+    decoded = decode_once(clip, modalities, config, spec)
+    if clip.rgb is None or "rgb" not in modalities or spec.rgb.codec != "h264":
+        return decoded
+    is_resized = scaled_size(clip.height, clip.width, config, None) != (clip.height, clip.width)
+    if is_resized or views * config.frames > MAX_OVERLAP * len(clip.rgb):
+        return decoded
+    return replace(decoded, rgb=SharedPackets(clip, spec, kept=config.frames))
 
 
 def decoded_bytes(clip: StoredClip, modality: str, config: InputConfig) -> int:

@@ -1,12 +1,13 @@
 """Decodes the stored frames and flow images of a clip, whatever their codec, to arrays in the size of a frame."""
 
-from collections.abc import Iterator
+from collections.abc import Iterator, Sequence
+from functools import lru_cache
 from typing import TYPE_CHECKING, Literal, TypeVar
 
 import cv2
 import numpy as np
 
-from gblend.data.stored_clip import StoredClip
+from gblend.data.stored_clip import Encoded, StoredClip
 from gblend.errors import InputError
 from gblend.schemas import FeatureSpec
 from gblend.storage.planes import Planes
@@ -47,6 +48,8 @@ class ImageReader:
         if self._modality == "flow":
             size = self._spec.flow.stored_size(self._height, self._width)
             return self._image(at, self._spec.flow.codec, cv2.IMREAD_GRAYSCALE).reshape(2, *size)
+        if isinstance(self._images, SharedPackets):
+            return self._images.decode(at)
         if (codec := self._spec.rgb.codec) != "h264":
             return self._image(at, codec, cv2.IMREAD_COLOR_RGB).reshape(self._height, self._width, 3)
         if self._h264 is None:
@@ -71,6 +74,20 @@ class ImageReader:
     def _image(self, at: int, codec: Literal["jpeg", "raw"], mode: int) -> np.ndarray:
         data = np.frombuffer(self._images[at], dtype=np.uint8)
         return data if codec == "raw" else _require_decoded(cv2.imdecode(data, mode))
+
+
+class SharedPackets(Sequence[Encoded]):
+    """The H.264 packets of a clip, with one decoder for all its `ImageReader`s, which keeps its last frames."""
+
+    def __init__(self, clip: StoredClip, spec: FeatureSpec, *, kept: int) -> None:
+        self._packets = clip.rgb or ()
+        self.decode = lru_cache(kept)(ImageReader(clip, "rgb", spec).decode)
+
+    def __len__(self) -> int:
+        return len(self._packets)
+
+    def __getitem__(self, at: int) -> Encoded:  # pyright: ignore[reportIncompatibleMethodOverride]
+        return self._packets[at]
 
 
 def _require_decoded(image: Image | None) -> Image:

@@ -19,7 +19,7 @@ from torch.utils.data import Dataset
 from gblend.config import InputConfig
 from gblend.data.choose_window import CENTRAL, Views, Window, choose_window, window_parts
 from gblend.data.clip_index import ClipIndex
-from gblend.data.clip_memory import ClipMemory, decode_once, decoded_bytes
+from gblend.data.clip_memory import ClipMemory, decode_for_views, decode_once, decoded_bytes
 from gblend.data.inputs import cut_window, enlargement
 from gblend.data.shard_reader import ClipReader
 from gblend.data.split import label_value, label_values
@@ -347,7 +347,7 @@ class StoredClipDataset(Dataset):
     def _decode_once(self, clip: StoredClip, number: int, modalities: tuple[str, ...]) -> StoredClip:
         """Return a clip that caches its decoded images for other windows; the clip itself if no cache applies."""
         if self.views.count > 1:  # They are cut at once, so that other processes have no use for the images.
-            return decode_once(clip, modalities, self._config, self._spec)
+            return decode_for_views(clip, modalities, self._config, self._spec, views=self.views.count)
         if self._memory is None or self._numbers is None or not self._memory.may_keep(self._config, modalities):
             return clip
         share = partial(self._memory.share, int(self._numbers[number]), self._config)

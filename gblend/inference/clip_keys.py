@@ -70,5 +70,7 @@ def local_digests(clips: Iterable[Clip]) -> dict[MediaRoot, dict[str, Digest]]:
 
 def _identity(file: MediaEntry) -> str:
     """Return a file's URL for a clip key, without the signature unless only the signed URL identifies the file."""
-    root = file.root.url if is_media(file.uri) else whole_link(file.root.url)
+    root, link = file.root.url, whole_link(file.root.url)
+    if link != root and not is_media(file.uri):  # In this order, because `is_media` takes milliseconds.
+        root = link
     return f"{root}/{file.uri}"

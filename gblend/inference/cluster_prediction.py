@@ -34,7 +34,7 @@ from gblend.inference.loaded_model import LoadedModel
 from gblend.inference.prediction_files import prediction_table
 from gblend.pipelines.decoding.clip_types import ClipFailure, DecodeJob
 from gblend.pipelines.decoding.subprocess_client import shared_decoder
-from gblend.pipelines.node_expectations import expect_job
+from gblend.pipelines.node_expectations import expect_job, expect_media_store
 from gblend.pipelines.ray_rows import (
     attempt_row,
     concurrent_actors,
@@ -89,16 +89,17 @@ def predict_on_cluster(
     cpus = count_cpus(CLIP_S * sum(map(len, parts)))
     reserved = cpus_of_actor(gpus.nodes, cpus=cpus)
     most_tasks = max(1, min(cpus - reserved * gpus.now, len(tasks)))
-    expected = [*expect_job(), *expect_prediction(trained, next(iter(parts[0].values())).source.entry)]
+    entry, of_job = next(iter(parts[0].values())).source.entry, expect_job()
+    for_tasks, for_actors = [*of_job, *expect_media_store(entry)], [*of_job, *expect_prediction(trained, None)]
     decoding, predicting = count_attempts(), count_attempts()
     reader, most_loaders = FileDecoder.of(trained, job, views), max(1, reserved) if cpu_limit() else MAX_LOADERS
     rows = make_rows(tasks, limits_memory=True)
     rows.context.target_max_block_size = 1  # Otherwise a task would collect its results until it ends.
     rows = rows.flat_map(
-        checked_task(decode_clips, reader=reader, attempts=decoding, expectations=expected),
+        checked_task(decode_clips, reader=reader, attempts=decoding, expectations=for_tasks),
         compute=TaskPoolStrategy(size=most_tasks if can_add_nodes() or cpu_limit() else None),
     ).flat_map(
-        checked_actor(PredictClips, trained, job, views, predicting, most_loaders, expectations=expected),
+        checked_actor(PredictClips, trained, job, views, predicting, most_loaders, expectations=for_actors),
         **concurrent_actors(gpus.now, most=gpus.most, calls=CALLS_PER_ACTOR),
         num_gpus=1,
         num_cpus=reserved,

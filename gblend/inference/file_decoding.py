@@ -6,6 +6,7 @@ decoded again, so a wrong header costs only time.
 
 import math
 from collections.abc import Callable, Iterator, Sequence
+from contextlib import AbstractContextManager, nullcontext
 from dataclasses import dataclass, replace
 
 from gblend.config import InputConfig
@@ -16,12 +17,20 @@ from gblend.data.stored_clip import StoredClip
 from gblend.inference.clip_windows import DecodedWindows, FileCut, cut_file
 from gblend.inference.sources import EMPTY_FOLDER, Source
 from gblend.inference.video_parts import count_frames, first_frame
-from gblend.pipelines.decoding.clip_types import ClipFailure, ClipRequest, DecodeJob, EncodedClip, SourceRequest
+from gblend.pipelines.decoding.clip_types import (
+    ClipFailure,
+    ClipRequest,
+    DecodeJob,
+    EncodedClip,
+    SourceRequest,
+    VideoLength,
+)
 from gblend.pipelines.decoding.pair_sampler import HELD_S
 from gblend.pipelines.decoding.stored_shape import stored_count
 from gblend.pipelines.decoding.subprocess_client import DecoderClient, in_order
 from gblend.pipelines.features.flow import frames_for_field
 from gblend.pipelines.features.flow_timing import frames_ahead
+from gblend.pipelines.media.root import MediaEntry
 from gblend.runs.trained_network import TrainedNetwork
 
 SAME_LENGTH_S = 0.1
@@ -70,7 +79,7 @@ class FileDecoder:
             return
         clips = [ClipRequest(clip_id="clip", start_s=each.start_s, end_s=each.end_s) for each in sources]
         job = self.job
-        with sources[0].on_disk() as file, decoder.measured(file.entry, job.limits) as stated:
+        with sources[0].on_disk() as file, self._measured(file.entry, decoder) as stated:
             if isinstance(stated, ClipFailure):
                 yield from [stated] * len(sources)
                 return
@@ -86,6 +95,13 @@ class FileDecoder:
                 stated_s = min(stated.length_s or 0.0, clip.end_s or math.inf) - (clip.start_s or 0.0)
                 stated_s = stated_s if 0 < stated_s <= job.limits.max_duration_s else 0.0
                 yield (self._in_windows if job.features.is_sparse else self._in_frames)(clip, stated_s, decode)
+
+    def _measured(self, entry: MediaEntry, decoder: DecoderClient) -> AbstractContextManager[VideoLength | ClipFailure]:
+        """Open a file for its stated length, unless no frame can be skipped anyway, as for H.264."""
+        features = self.job.features
+        if features.rgb.codec == "h264" and not features.is_sparse and "flow" not in features.modalities:
+            return nullcontext(VideoLength())
+        return decoder.measured(entry, self.job.limits)
 
     def _request(
         self, request: SourceRequest, job: DecodeJob, decoder: DecoderClient

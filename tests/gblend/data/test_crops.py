@@ -1,22 +1,26 @@
 """Crops of H.264 frames: the pixels of whole frames, from any loader, and aligned with their flow."""
 
 from dataclasses import replace
+from functools import cache
 
 import av
 import cv2
 import numpy as np
 import pytest
 import torch
+from hypothesis import given, strategies as st
 
 from gblend.config import InputConfig, TrainConfig
 from gblend.data.batches import training_loader
-from gblend.data.choose_window import Window
+from gblend.data.choose_window import Views, Window, choose_window
+from gblend.data.clip_memory import decode_for_views
 from gblend.data.inputs import cut_window
 from gblend.data.run_data import load_run_data
 from gblend.data.shared_loader import LoaderSettings
 from gblend.data.stored_clip import StoredClip
 from gblend.schemas import FeatureSpec, FlowSpec, RgbSpec
 from gblend.storage.h264 import encode_h264
+from tests.support.cases import examples
 from tests.support.shards import Clip, write_dataset
 
 HEIGHT, WIDTH = 81, 151
@@ -46,6 +50,30 @@ def test_a_crop_has_the_pixels_of_the_whole_frame(crop_px, scale_px):
         expected = np.stack(whole)[:, top : top + crop_px, left : left + crop_px]
         crops = cut_window(clip, window, config, SPEC, ("rgb",))["rgb"]
         np.testing.assert_array_equal(crops, expected[:, :, ::-1] if mirrored else expected)
+
+
+@given(
+    frames=st.integers(1, 8),
+    step=st.integers(1, 3),
+    sampling=st.sampled_from(["consecutive", "segments"]),
+    views=st.builds(Views, windows_in_time=st.integers(1, 6), crops=st.sampled_from(["centre", "three"])),
+    scale_px=st.sampled_from([None, None, 70]),
+)
+@examples(25)
+def test_views_that_share_a_decoder_equal_those_that_are_decoded_alone(frames, step, sampling, views, scale_px):
+    step = 1 if sampling == "segments" else step
+    config = InputConfig(frames=frames, frame_step=step, frame_sampling=sampling, crop_px=33, scale_px=scale_px)
+    clip = noisy_clip()
+    shared = decode_for_views(clip, ("rgb",), config, SPEC, views=views.count)
+    for view in range(views.count):
+        window = choose_window(clip, config, None, spec=SPEC, views=views, view=view)
+        expected = cut_window(clip, window, config, SPEC, ("rgb",))["rgb"]
+        np.testing.assert_array_equal(cut_window(shared, window, config, SPEC.as_raw(), ("rgb",))["rgb"], expected)
+
+
+@cache
+def noisy_clip() -> StoredClip:
+    return StoredClip(rgb=encode_h264([*noise(0, 36)], crf=23), height=HEIGHT, width=WIDTH)
 
 
 @pytest.mark.parametrize("short_side_px", [64, 81, 101])
