@@ -100,7 +100,7 @@ def check_result(job: str, out: Path, logged: str) -> None:
         assert (out / "best.json").is_file()
     else:
         assert "Ray Data" in logged
-        rows = pq.ParquetFile(out).read().to_pylist()
+        rows = pq.read_table(out).to_pylist()
         assert len(rows) == 4
         assert [row["label"] for row in rows] == [Path(row["file"]).parent.name for row in rows]
 
