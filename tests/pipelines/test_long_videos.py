@@ -143,7 +143,7 @@ def test_a_download_may_take_longer_than_the_limit_for_decoding(root, store, mon
     decoder.stop()
     store.take_counts()
     with pytest.raises(DecoderStartError):  # The end of a job also ends a download, and is no failure of the clip.
-        list(decoder.clips(replace(request, uri="b.mp4"), job))
+        list(decoder.clips(replace(request, entry=request.entry.root.entry("b.mp4")), job))
     decoder.close()
 
 
