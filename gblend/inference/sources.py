@@ -239,16 +239,18 @@ def _extension_by_content(head: bytes) -> str:
 
 
 def _sources_in(media: MediaRoot, *, tensors: bool) -> Iterator[Source]:
-    listing = media.listing()
+    listing = media.listing().without_previews()
     folder, files, frames, notes = media.url, listing.files, listing.frames, list(listing.notes)
     if frames is not None:
         notes += [*frames.flow_notes, *frames.unclear_notes]
-    if frames is not None and frames.is_root_a_video:
-        if inner := sorted(frames.lengths):
-            notes.append(f"{folder} is a folder of frames, so the folders in it are left out: {shorten(inner)}")
+    if frames is not None and frames.root_frames:
+        source = _source_of_frames(listing)
+        own_audio = source.audio.uri.removeprefix(source.named_entry.uri) if source.audio else None
+        if inner := [path for path in media_paths(files).to_pylist() if path != own_audio]:
+            notes.append(f"{folder} is a folder of frames, so the other media in it are left out: {shorten(inner)}")
         for note in notes:
             logger.warning(f"note: {note}")
-        yield _source_of_frames(listing)
+        yield source
         return
     has_tensors = tensors and are_media(files, TENSOR_EXTENSIONS).any()
     clips = files.filter(pa.array(are_media(files, TENSOR_EXTENSIONS))) if has_tensors else clip_paths(files)

@@ -17,7 +17,7 @@ import os
 import posixpath
 import tempfile
 import uuid
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterable, Iterator
 from contextlib import contextmanager, suppress
 from dataclasses import dataclass, field
 from pathlib import Path
@@ -187,10 +187,19 @@ class Store:
         """Return the names of all files below the directory."""
         if self.is_web:
             return self._find_on_web("")
-        paths = self.request("", lambda fs, root: fs.find(root))
+        return [name for name, _ in self._named(self.request("", lambda fs, root: fs.find(root)))]
+
+    def find_details(self) -> dict[str, dict[str, Any]]:
+        """Return the fsspec listing entry of each of `find_files`, by its name. Not for web servers."""
+        details = self.request("", lambda fs, root: fs.find(root, detail=True))
+        return {name: details[path] for name, path in self._named(details)}
+
+    def _named(self, paths: Iterable[str]) -> Iterator[tuple[str, str]]:
+        """Yield name and path of the files among some paths below the directory."""
         # The S3 console, s3fs-fuse and Hadoop write an empty object NAME/ for each folder.
-        files = (path for path in paths if not path.endswith("/"))
-        return [path.lstrip("/").removeprefix(self.root.strip("/")).lstrip("/") for path in files]
+        for path in paths:
+            if not path.endswith("/"):
+                yield path.lstrip("/").removeprefix(self.root.strip("/")).lstrip("/"), path
 
     def _find_on_web(self, folder: str) -> list[str]:
         """List page by page, because fsspec leaves out a directory whose connection fails."""

@@ -216,6 +216,11 @@ def is_object_store(fs: Any) -> bool:
     return not OBJECT_STORES.isdisjoint((fs.protocol,) if isinstance(fs.protocol, str) else fs.protocol)
 
 
+def lists_checksums(fs: Any) -> bool:
+    """Whether the listings of a file system have checksums of the contents."""
+    return not (S3 | GOOGLE).isdisjoint((fs.protocol,) if isinstance(fs.protocol, str) else fs.protocol)
+
+
 def missing_client_text(url: str, error: ImportError) -> str:
     """Explain that the client library for a URL is not installed."""
     package = PACKAGES.get(url.partition("://")[0])

@@ -29,11 +29,12 @@ from gblend.pipelines.annotations.files import (
 from gblend.pipelines.annotations.frame_folders import ADD_RATE, explain_frames, lie_beside_flow
 from gblend.pipelines.annotations.match_files import parent_folders, stems
 from gblend.pipelines.annotations.notes import LeftOutNote, SplitNote
-from gblend.pipelines.annotations.source_names import are_frames, find_views, join_groups, source_names, unclear_name
+from gblend.pipelines.annotations.source_names import are_frames, join_groups, source_names, unclear_name
 from gblend.pipelines.annotations.splits import check_shares, draw_splits, splits_of_folders
 from gblend.pipelines.annotations.table import Annotations, clip_table, draw_validation
 from gblend.pipelines.annotations.text_files import counted
-from gblend.pipelines.media.names import IMAGE_EXTENSIONS, split_source
+from gblend.pipelines.annotations.views import Views, find_views, other_views
+from gblend.pipelines.media.names import IMAGE_EXTENSIONS, are_frame_folders, split_source
 from gblend.pipelines.settings import TENSOR_EXTENSIONS
 from gblend.schemas.tables import SPLITS
 from gblend.schemas.task import Task
@@ -123,23 +124,20 @@ def from_folder(
     names = class_names(pc.unique(label).to_pylist())
     labels = [names[folder] for folder in label.to_pylist()]
     classes = sorted(set(labels))
-    uris = files.to_pylist()
+    uris: list[str] = files.to_pylist()
     class_folders = label.to_pylist()
-    group = _groups(uris, class_folders, groups)
-    views = find_views(uris, class_folders) if groups in ("names", "folders") else {}
-    if views:
-        group_of = dict(zip(uris, group, strict=True))
-        group = [group_of[views.get(uri, uri)] for uri in uris]
-        view, video = next(iter(views.items()))
-        notes.append(
-            f"{len(views)} clips are other views of a video and in its group, such as {view} of {video}; to leave them "
-            "out, list the clips in a table"
-        )
+    if groups in ("names", "folders") and pc.any(are_frame_folders(files)).as_py():
+        views = find_views(uris, class_folders)
+        first_views = other_views(uris, views.sources)
+        group = join_groups(_groups_of_views(uris, class_folders, groups, views), uris, first_views)
+        notes += views.notes
+    else:
+        group, first_views = _groups(uris, class_folders, groups), dict[str, str]()
     with_copies = join_groups(group, uris, copies or {})
     if _single_groups(labels, with_copies).keys() == _single_groups(labels, group).keys():
         group = with_copies  # Otherwise, a class has one video alone, and could not be split.
     if levels.split is None:
-        group, single = _split_up_single_groups([views.get(uri, uri) for uri in uris], labels, group)
+        group, single = _split_up_single_groups([first_views.get(uri, uri) for uri in uris], labels, group)
         drawn = draw_splits(labels, group, val=shares[0], test=shares[1], seed=seed, known=known)
         split = pa.array(drawn)
         notes += single or _group_notes(uris, group, groups)
@@ -222,6 +220,32 @@ def _groups(uris: Sequence[str], folders: Sequence[str], groups: str) -> list[st
     return [match[match.lastindex or 0] if match else uri for match, uri in zip(matches, uris, strict=True)]
 
 
+def _groups_of_views(uris: Sequence[str], folders: Sequence[str], groups: str, views: Views) -> list[str]:
+    """Apply ``names`` or ``folders`` to the paths of the videos that clips show, because a view's name tells nothing.
+
+    A clip that the rule leaves alone has its own path as group, as in `_groups`.
+    """
+    if groups == "folders":
+        of_sources = _groups(views.sources, folders, groups)
+        result = []
+        for uri, source, group in zip(uris, views.sources, of_sources, strict=True):
+            if group != source:
+                result.append(group)
+            elif uri != source and uri.startswith(source):  # CLASS/NAME/rgb lies in the folder NAME.
+                result.append(split_source(source)[1].removesuffix("/"))
+            else:
+                result.append(uri)
+        return result
+    paths = sorted({*views.videos, *views.sources})
+    name_of = dict(zip(paths, source_names(paths), strict=True))
+    own = [uri if name_of[video] == video else name_of[video] for uri, video in zip(uris, views.videos, strict=True)]
+    firsts: dict[str, str] = {}
+    first_parts = {
+        uri: firsts.setdefault(name_of[source], uri) for uri, source in zip(uris, views.sources, strict=True)
+    }
+    return join_groups(own, uris, first_parts)
+
+
 def _single_groups(labels: Sequence[str], groups: Sequence[str]) -> dict[str, str]:
     """Map each class that has several clips but a single group to this group."""
     groups_by_class: dict[str, set[str]] = {}
@@ -232,10 +256,12 @@ def _single_groups(labels: Sequence[str], groups: Sequence[str]) -> dict[str, st
 
 
 def _split_up_single_groups(
-    uris: Sequence[str], labels: Sequence[str], groups: Sequence[str]
+    videos: Sequence[str], labels: Sequence[str], groups: Sequence[str]
 ) -> tuple[list[str], list[str]]:
-    """Make every file a group in classes with a single group, which could not be split. Returns a note, too."""
+    """Make every video a group in classes with a single group, which could not be split. Returns a note, too."""
     single = _single_groups(labels, groups)
+    for label in _single_groups(labels, videos) if single else ():
+        single.pop(label, None)  # Its clips are views of one video.
     if not single:
         return list(groups), []
     label, group = next(iter(sorted(single.items())))
@@ -243,7 +269,8 @@ def _split_up_single_groups(
         f"{len(single)} classes have one group each, such as {label} with {group}, and are split all the same: scores "
         "are too good if its clips are parts of one video"
     )
-    return [uri if label in single else each for uri, label, each in zip(uris, labels, groups, strict=True)], [note]
+    rows = zip(videos, labels, groups, strict=True)
+    return [video if label in single else each for video, label, each in rows], [note]
 
 
 def _group_notes(uris: Sequence[str], groups: Sequence[str], rule: str) -> list[str]:

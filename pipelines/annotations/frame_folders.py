@@ -8,7 +8,7 @@ folder by folder, because the frames of Kinetics have 70 million paths.
 """
 
 import re
-from collections import defaultdict
+from collections import Counter, defaultdict
 from collections.abc import Callable, Iterable, Sequence
 from typing import Any
 
@@ -20,10 +20,12 @@ from gblend.pipelines.annotations.files import (
     FLOW_IS_COMPUTED,
     HIDDEN,
     VIDEO_EXTENSIONS,
+    are_audio,
     are_media,
     is_utf8,
 )
 from gblend.pipelines.annotations.match_files import base_names
+from gblend.pipelines.annotations.views import is_view
 from gblend.pipelines.media.frame_names import find_frames
 from gblend.pipelines.media.names import IMAGE_EXTENSIONS
 
@@ -38,8 +40,9 @@ AXES = ({"u", "v"}, {"x", "y"})
 
 VIDEOS = tuple(extension for extension in VIDEO_EXTENSIONS if extension != ".gif")
 
-MAX_CROPS_PER_FRAME = 10
-"""A folder in the folder of a video has at most this many images for each frame."""
+MAX_PREVIEWS, FRAMES_PER_PREVIEW = 5, 10
+"""Images above other folders of frames are previews if there are at most this many, or if those folders have more than
+this many frames for each."""
 
 EXPLAINED_FOLDERS = 20
 """Number of folders that are inspected to tell whether images may be frames."""
@@ -97,16 +100,35 @@ class FrameFolders:
         self._flow_images += count
         self._flow_example = min(example, self._flow_example or example)
 
-    @property
-    def is_root_a_video(self) -> bool:
-        """Whether the root itself is a folder of frames. Folders in it then hold other views of it, such as faces.
+    def without_previews(self, files: Any) -> pa.Array:
+        """Return a whole listing without the folders whose images are covers or plots of the videos below them.
 
-        A cover, a few plots or a thumbnail for each folder do not make a folder of videos one video.
+        Those are the folders with video files below them, or with few images above other folders of frames. Views such
+        as ``faces`` do not count. If the root is such a folder, `root_frames` becomes 0.
         """
-        if not self.lengths:
-            return self.root_frames > 0
-        most_images = max(self._images[folder] for folder in self.lengths)
-        return self.root_frames > len(self.lengths) and MAX_CROPS_PER_FRAME * self.root_frames >= most_images
+        images = {folder: self._images[folder] for folder in self.lengths}
+        if self.root_frames:
+            images[""] = self.root_frames
+        if not images:
+            return files
+        problems, frames_below = dict[str, str](), Counter[str]()
+        for path in files.filter(pa.array(are_media(files, VIDEO_EXTENSIONS) & ~are_audio(files))).to_pylist():
+            for folder in _folders_above(path):
+                if folder not in images or is_view(path.removeprefix(folder)):
+                    continue
+                if path in images:
+                    frames_below[folder] += images[path]
+                elif path.lower().endswith(VIDEOS):
+                    problems.setdefault(folder, f"holds the video {path}, beside which images count as previews")
+        for folder, frames in frames_below.items():
+            if images[folder] <= MAX_PREVIEWS or FRAMES_PER_PREVIEW * images[folder] < frames:
+                problems.setdefault(folder, "has few images beside the folders of frames in it, so they are previews")
+        for folder, problem in problems.items():
+            self._unclear[folder or "./"] = problem
+            self.lengths.pop(folder, None)
+        if "" in problems:
+            self.root_frames = 0
+        return files.filter(pc.invert(pc.is_in(files, pa.array([*problems], pa.string()))))
 
     @property
     def flow_notes(self) -> list[str]:
@@ -128,6 +150,15 @@ class FrameFolders:
         problem = f"--frame-rate is for folders of numbered images, and there is none below {videos}"
         remedy = "name the folder above it" if self.root_frames else "leave it out"
         return InputError("; ".join([problem, *(self.unclear_notes or self.flow_notes or [remedy])]))
+
+
+def _folders_above(path: str) -> list[str]:
+    """Return the folders that hold a file or folder, from the root on.
+
+    >>> _folders_above("a/b/c/")
+    ['', 'a/', 'a/b/']
+    """
+    return ["", *(path[: slash.end()] for slash in re.finditer("/", path.removesuffix("/")))]
 
 
 def _by_folder(paths: Iterable[str]) -> dict[str, list[str]]:

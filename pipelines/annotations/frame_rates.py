@@ -22,6 +22,9 @@ from gblend.pipelines.media.names import IMAGE_EXTENSIONS, are_frame_folders, sp
 from gblend.pipelines.media.root import MediaRoot
 from gblend.schemas.tables import FRAME_RATES_HZ
 
+NTSC_RATES = frozenset(f"{rate_hz / 1.001:.3f}".replace(".", ",") for rate_hz in (12, 15, 24, 30, 48, 60, 120, 240))
+"""Rates such as ``23,976``, whose comma is a decimal sign although three digits follow it."""
+
 
 def rate_column(annotations: Annotations) -> str:
     """Return the column of a user's table that has frame rates; empty if there is none."""
@@ -58,8 +61,12 @@ def frame_rates(
     column = "frame_rate_hz" if "frame_rate_hz" in table.column_names else rate_column(annotations)
     name, default_hz = column.removeprefix(OWN_PREFIX), media.frame_rate_hz
     cells = to_array(table[column]).take(folders).to_pylist() if column else [None] * len(folders)
-    texts = pa.array([cell for cell in cells if isinstance(cell, str)], pa.string())
-    decimal_comma = annotations.has_decimal_comma or has_decimal_comma([texts])
+    texts = [cell for cell in cells if isinstance(cell, str)]
+    decimal_comma = (
+        annotations.has_decimal_comma
+        or has_decimal_comma([pa.array(texts, pa.string())])
+        or not NTSC_RATES.isdisjoint(texts)
+    )
     for at, cell in zip(folders.tolist(), cells, strict=True):
         if cell is None and default_hz is None:
             raise InputError(f"{uri[at]} is a folder of frames whose rate the annotations lack; add --frame-rate")
@@ -67,12 +74,7 @@ def frame_rates(
         if rate_hz is not None:
             rates[at] = rate_hz
             continue
-        lowest, highest = FRAME_RATES_HZ
-        bad[at] = annotations.bad_row(
-            at,
-            f"{name} of {uri[at]} must be between {lowest:g} and {highest:g} frames per second, such as 25, 23.976 or "
-            f"30000/1001, got {cell!r}",
-        )
+        bad[at] = annotations.bad_row(at, f"{name} of {uri[at]} {_rate_problem(cell)}")
     are_all_given = len(folders) > 0 and None not in cells and not bad
     if default_hz is not None and are_all_given and (rates[folders] != default_hz).any():
         raise InputError(
@@ -80,6 +82,17 @@ def frame_rates(
             "folders; leave it out, or rename that column"
         )
     return rates, bad
+
+
+def _rate_problem(cell: object) -> str:
+    """Return why a cell is no frame rate, as the end of a sentence that begins with its name."""
+    if isinstance(cell, str) and re.fullmatch(r"[1-9][0-9]{0,2},[0-9]{3}", cell):
+        small, large = float(cell.replace(",", ".")), int(cell.replace(",", ""))
+        return f"is {cell!r}, which can mean {small:g} or {large} frames per second; write it without a comma"
+    lowest, highest = FRAME_RATES_HZ
+    return (
+        f"must be between {lowest:g} and {highest:g} frames per second, such as 25, 23.976 or 30000/1001, got {cell!r}"
+    )
 
 
 def to_rate(cell: str | float, *, decimal_comma: bool = False) -> float | None:

@@ -56,6 +56,16 @@ def differ_in_length(found_s: np.ndarray, stated_s: np.ndarray, *, are_clips: bo
     return differs
 
 
+def typical_difference(found_s: np.ndarray, stated_s: np.ndarray, differs: np.ndarray) -> int:
+    """Return the position of the first file that is too long, or too short if most of the differing files are.
+
+    >>> typical_difference(np.array([6.0, 60.0, 90.0]), np.full(3, 10.0), np.full(3, True))
+    1
+    """
+    longer, shorter = np.flatnonzero(differs & (found_s > stated_s)), np.flatnonzero(differs & (found_s < stated_s))
+    return int(max(longer, shorter, key=len)[0])
+
+
 def length_notes(annotations: Annotations, rows: np.ndarray, uri: Any, rates: Any, lengths: SourceLengths) -> list[str]:
     """Return a note if the sources of ``rows`` differ from their annotated length."""
     table = annotations.table
@@ -78,14 +88,14 @@ def length_notes(annotations: Annotations, rows: np.ndarray, uri: Any, rates: An
     differs = differ_in_length(found_s, stated_s, are_clips=not are_videos)
     if not differs.any():
         return []
-    at = int(np.flatnonzero(differs)[0])
+    at = typical_difference(found_s, stated_s, differs)
     cause = (
         f"is {rates[at].as_py():g} its frame rate, and are all its frames there?"
         if is_folder[at]
         else "if it was joined from frames, give their folder instead"
     )
     effect = "their clips may show other moments than were annotated"
-    if not are_videos and not is_folder[at] and found_s[at] > stated_s[at]:
+    if not are_videos and found_s[at] > stated_s[at]:
         cause = f"if the files are whole videos, add --files sources; {cause}"
     return [
         f"{np.count_nonzero(differs)} of {compared} measured videos have another length than annotated, so {effect}: "

@@ -8,7 +8,7 @@ source in three ways:
 - They end in numbers that start anew for every name: ``party_001``, ``party_002``, ``beach_001``. Numbers can also just
   count the videos of a class, so this needs at least `MIN_SOURCES` names in every folder.
 
-A folder of frames may also have other views of its video in it or beside it, such as ``faces`` or ``depth``.
+Folders of frames may also be views of one video, which `gblend.pipelines.annotations.views` finds.
 
 People also sort copies of a file into two classes or splits, which `gblend.pipelines.media.copies` finds.
 """
@@ -20,8 +20,7 @@ from typing import Any
 
 import numpy as np
 
-from gblend.pipelines.annotations.splits import splits_of_folders
-from gblend.pipelines.media.names import is_frame_folder, split_source, without_extension
+from gblend.pipelines.media.names import split_source, without_extension
 
 PART = re.compile(
     r"(?P<source>.*[_ .-]g\d+)_c\d+"
@@ -42,12 +41,6 @@ UNNAMED = re.compile(rf"(?i)(?:{CAMERA}|video|movie|clip|recording|rec|file|v)*"
 
 VERSION = re.compile(r"(?P<name>.*[^\W_])[_ .-]+(?:[a-z]+|\(\d+\))", re.IGNORECASE)
 """Matches names that end in a word, as is usual for copies, edited copies and several cameras: ``take1_side``."""
-
-VIEW = re.compile(
-    r"(?i)((raw|rgb|colou?r|frames?|images?|imgs?|jpe?gs?|pngs?|depth|ir|infrared|thermal|faces?|crops?|masks?|left"
-    r"|right)[_ .-]?)+"
-)
-"""Matches folder names that tell which view of a video their images are, and not which video."""
 
 MIN_SOURCES = 5
 
@@ -89,38 +82,6 @@ def source_names(paths: Sequence[str]) -> list[str]:
         if sources[at] == paths[at]:
             sources[at] = without_extension(paths[at]) or paths[at]
     return sources
-
-
-def find_views(paths: Sequence[str], labels: Sequence[str]) -> dict[str, str]:
-    """Map each clip that belongs to the folder of frames of another clip to that clip. ``labels`` are class folders.
-
-    >>> paths = ["run/a/", "run/a/hands/", "run/b/depth/", "run/b/rgb/", "run/ann/take1/", "run/ann/take2/"]
-    >>> find_views(paths, ["run"] * 6)
-    {'run/a/hands/': 'run/a/', 'run/b/rgb/': 'run/b/depth/'}
-    """
-    if not any(map(is_frame_folder, paths)):
-        return {}
-    places = [_without_views(path, label) for path, label in zip(paths, labels, strict=True)]
-    videos: dict[tuple[str, ...], str] = {}
-    for path, place in zip(paths, places, strict=True):
-        if is_frame_folder(path):
-            videos.setdefault(place, path)
-    views = {}
-    for path, place in zip(paths, places, strict=True):
-        outermost = next((videos[place[:end]] for end in range(1, len(place) + 1) if place[:end] in videos), path)
-        if outermost != path:
-            views[path] = outermost
-    return views
-
-
-def _without_views(path: str, label: str) -> tuple[str, ...]:
-    """Return the names in a path, without those of views below the class, unless no other name tells the video."""
-    names = path.removesuffix("/").split("/")
-    below = names.index(label) + 1
-    if below < len(names) - 1 and splits_of_folders([names[below]]):  # CLASS/SPLIT/VIDEO
-        below += 1
-    own = [name for name in names[below:] if not VIEW.fullmatch(name)]
-    return (*names[:below], *own) if own else tuple(names)
 
 
 def are_frames(paths: Sequence[str], *, in_own_folders: Sequence[bool]) -> bool:

@@ -28,7 +28,7 @@ from gblend.pipelines.decoding.frame_sampler import DecodedVideo, check_size, ch
 from gblend.pipelines.decoding.hdr import HDR_TRANSFERS, NOT_CONVERTED
 from gblend.pipelines.decoding.scaler import Scaler
 from gblend.pipelines.decoding.stored_shape import scaled_size
-from gblend.pipelines.media.names import kind_of
+from gblend.pipelines.media.root import MediaEntry
 from gblend.schemas.clip_notes import ClipNote
 from gblend.schemas.features import FORMAT_VERSION, RgbSpec
 from gblend.schemas.upgrades import format_rules
@@ -106,14 +106,15 @@ class UprightImage:
     Only the PNG decoder leaves a narrow range unexpanded."""
 
 
-def is_image(path: str, uri: str, *, format_version: int = FORMAT_VERSION) -> bool:
-    """Tell whether a file is an image. ``uri`` is its name in the manifest, which a link in ``path`` may lack."""
-    if uri.lower().endswith(".gif") and format_rules(format_version).has_still_gifs:
+def is_image(path: str, entry: MediaEntry, *, format_version: int = FORMAT_VERSION) -> bool:
+    """Tell whether an entry is an image. ``path`` is its local file, which may have another name behind a link."""
+    if entry.kind != "file":
+        return entry.kind == "image"
+    if entry.uri.lower().endswith(".gif") and format_rules(format_version).has_still_gifs:
         with suppress(OSError, SyntaxError, ValueError), Image.open(path, formats=("GIF",)) as image:
             return not getattr(image, "is_animated", False)
-    if "." not in uri.rpartition("/")[2]:  # A link that the user named may lead to such a file.
-        return describe_file(path) == AN_IMAGE
-    return kind_of(uri) == "image"
+    # A link that the user named may lead to a file without an extension.
+    return "." not in entry.uri.rpartition("/")[2] and describe_file(path) == AN_IMAGE
 
 
 def measure_image(path: str) -> VideoLength:

@@ -80,7 +80,7 @@ def _measure(entry: MediaEntry) -> dict[str, Any]:
         with entry.on_disk() as path:
             if entry.kind == "frames":
                 return asdict(measure_frames(path, entry.frame_rate_hz))
-            if is_image(path, entry.uri):
+            if is_image(path, entry):
                 return asdict(measure_image(path))
             with MediaFile(path, media=("video", "audio")) as file:
                 return asdict(file.length)

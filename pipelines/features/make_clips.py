@@ -57,7 +57,7 @@ def make_clips(request: SourceRequest, job: DecodeJob) -> Iterator[ClipResult[En
     try:
         with entry.on_disk(max_bytes=limits.max_file_bytes) as path, at_stage("video"):
             is_folder = entry.kind == "frames"
-            is_still = not is_folder and is_image(path, entry.uri, format_version=features.format_version)
+            is_still = is_image(path, entry, format_version=features.format_version)
             if is_folder:
                 folder = FrameFolder(
                     path,

@@ -1,4 +1,4 @@
-"""Where the media lie. Other code asks a `MediaRoot` and its entries, and does not tell a disk from a store itself.
+"""Where the media lie. A `MediaRoot` lists its entries, tells them apart and brings them onto a disk.
 
 root.py                `MediaRoot`, a directory with its rules, and `MediaEntry`: a file, a folder of frames, an image
   names.py             the kind of an entry, by its path

@@ -7,8 +7,8 @@ cannot store them.
 
 import re
 import shlex
-from collections.abc import Callable, Iterable, Iterator
-from dataclasses import dataclass, field
+from collections.abc import Callable, Iterable, Iterator, Mapping
+from dataclasses import dataclass, field, replace
 from typing import Any
 
 import pyarrow as pa
@@ -18,7 +18,9 @@ from gblend.pipelines.annotations.column_names import find_table_columns
 from gblend.pipelines.annotations.files import HIDDEN, clip_paths, is_media, is_utf8
 from gblend.pipelines.annotations.frame_folders import FrameFolders
 from gblend.pipelines.annotations.table_files import open_table, to_text
+from gblend.pipelines.media.copies import MAX_ENTRIES
 from gblend.pipelines.media.local_tree import PassedOver, walk
+from gblend.pipelines.media.remote_files import checksums_in
 from gblend.pipelines.media.root import MediaEntry, MediaRoot
 from gblend.schemas.tables import pc
 from gblend.storage.files import Store
@@ -36,6 +38,12 @@ class Listing:
     """The folders of frames among the files. None: images are files like others."""
     notes: tuple[str, ...] = ()
     """A line about each kind of link, folder or name that is left out."""
+    checksums: Mapping[str, str] = field(default_factory=dict)
+    """What a store has listed for `entries`, if they are few enough to look for copies."""
+
+    def without_previews(self) -> "Listing":
+        """Apply `FrameFolders.without_previews`, for a root whose clips no annotations name."""
+        return self if self.frames is None else replace(self, files=self.frames.without_previews(self.files))
 
     def entries(self) -> Iterator[MediaEntry]:
         """Yield the entries that can be clips: videos, folders of frames and audio or, if there are none, images."""
@@ -56,7 +64,12 @@ def list_root(
         return Listing(root=root, files=_sorted(_clip_names(root.url)), frames=frames)
 
     passed, chunks, not_utf8 = PassedOver(), [], list[str]()
-    for paths in _walk_root(root, passed, enters):
+    store = Store(root.url)
+    # The first request needs fewer rights, but gcsfs answers it with False after a fault. The second one tells why.
+    if not (store.request("", lambda fs, path: fs.isdir(path)) or store.is_directory()):
+        raise root.not_found_error()
+    details = store.find_details() if enters is None and root.lists_checksums else None
+    for paths in _walk_root(root, passed, enters) if details is None else [list(details)]:
         if frames is not None:
             paths = frames.replace_frames(paths)
         not_utf8 += [path for path in paths if not is_utf8(path)]
@@ -64,7 +77,11 @@ def list_root(
     files = _sorted(pa.chunked_array(chunks, pa.string()).combine_chunks())
     if frames is not None:
         files = frames.without_flow_folders(files)
-    return Listing(root=root, files=files, passed=passed, frames=frames, notes=tuple(_notes(root, passed, not_utf8)))
+    checksums = {}
+    if details is not None and len(clips := clip_paths(files)) <= MAX_ENTRIES:
+        checksums = checksums_in(details, clips.to_pylist())
+    notes = tuple(_notes(root, passed, not_utf8))
+    return Listing(root=root, files=files, passed=passed, frames=frames, notes=notes, checksums=checksums)
 
 
 def _sorted(paths: Any) -> pa.Array:
@@ -74,9 +91,6 @@ def _sorted(paths: Any) -> pa.Array:
 def _walk_root(root: MediaRoot, passed: PassedOver, enters: Callable[[str], bool] | None) -> Iterable[list[str]]:
     """Return the paths of all files, in lists that each hold whole folders."""
     store = Store(root.url)
-    # The first request needs fewer rights, but gcsfs answers it with False after a fault. The second one tells why.
-    if not (store.request("", lambda fs, path: fs.isdir(path)) or store.is_directory()):
-        raise root.not_found_error()
     if store.is_local:
         return walk(store.root, passed, follow_links=root.follow_links, enters=enters)
     if enters is None or store.is_web:

@@ -133,9 +133,29 @@ def list_remote(store: Store, uris: Iterable[str]) -> dict[str, ListedFile]:
 
 
 def _list_frames(store: Store, folder: str) -> dict[str, ListedFile]:
-    listed = files_in(store, folder)
-    frames = [(number, ListedFile.of(listed[name])) for number, name in find_frames(listed).frames]
-    return {folder: ListedFile.of_frames(frames)} if frames else {}
+    listed = _merge_frames(files_in(store, folder))
+    return {} if listed is None else {folder: listed}
+
+
+def _merge_frames(files: Mapping[str, Mapping[str, Any]]) -> ListedFile | None:
+    frames = [(number, ListedFile.of(files[name])) for number, name in find_frames(files).frames]
+    return ListedFile.of_frames(frames) if frames else None
+
+
+def checksums_in(details: Mapping[str, Mapping[str, Any]], uris: Iterable[str]) -> dict[str, str]:
+    """Return `ListedFile.checksum` of some entries, given `Store.find_details` of their root."""
+    folders: dict[str, dict[str, Mapping[str, Any]]] = {}
+    checksums = {}
+    for uri in uris:
+        if is_frame_folder(uri):
+            folders[uri] = {}
+        else:
+            checksums[uri] = ListedFile.of(details[uri]).checksum
+    for path, detail in details.items():
+        folder, slash, name = path.rpartition("/")
+        if folder + slash in folders:
+            folders[folder + slash][name] = detail
+    return checksums | {uri: listed.checksum for uri, files in folders.items() if (listed := _merge_frames(files))}
 
 
 def files_in(root: Store, folder: str) -> dict[str, dict[str, Any]]:

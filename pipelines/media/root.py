@@ -5,7 +5,7 @@ open connections, so they can be sent to other processes.
 """
 
 import os
-from collections.abc import Callable, Iterable, Iterator
+from collections.abc import Callable, Iterable, Iterator, Mapping
 from contextlib import contextmanager
 from dataclasses import dataclass, replace
 from itertools import islice
@@ -22,6 +22,7 @@ from gblend.schemas.checks import require
 from gblend.schemas.tables import FRAME_RATES_HZ
 from gblend.storage.files import Store, is_local
 from gblend.storage.paths import absolute
+from gblend.storage.store_errors import lists_checksums
 
 if TYPE_CHECKING:
     import gblend.pipelines.media.listing
@@ -76,6 +77,11 @@ class MediaRoot:
     def is_table(self) -> bool:
         """Whether the root is a table of features."""
         return is_table(self.url)
+
+    @property
+    def lists_checksums(self) -> bool:
+        """Whether the root is in a store whose listing tells which files are copies."""
+        return not self.is_table and lists_checksums(Store(self.url).fs)
 
     def not_found_error(self) -> FileNotFoundError:
         """Return the error for a root that does not exist, with a hint if it is an archive or on a web server."""
@@ -133,8 +139,11 @@ class MediaRoot:
             return {}
         return list_remote(store, uris)
 
-    def find_copies(self, entries: Iterable["MediaEntry"]) -> dict[str, str]:
-        """Map the path of each entry that is a copy of an earlier one to the first path with these contents."""
+    def find_copies(self, entries: Iterable["MediaEntry"], *, checksums: Mapping[str, str]) -> dict[str, str]:
+        """Map the path of each entry that is a copy of an earlier one to the first path with these contents.
+
+        A disk is read. A store is not asked again: ``checksums`` are those of its listing, by path.
+        """
         if self.is_table:
             return {}
         by_uri = {entry.uri: entry for entry in islice(entries, MAX_ENTRIES + 1)}
@@ -143,7 +152,7 @@ class MediaRoot:
         store = Store(self.url)
         if store.is_local:
             return local_copies(by_uri, lambda uri: [os.path.join(store.root, file) for file in by_uri[uri].files()])
-        return remote_copies({uri: file.checksum for uri, file in self.listed_files(by_uri).items()})
+        return remote_copies({uri: checksums.get(uri, "") for uri in by_uri})
 
 
 @dataclass(frozen=True, kw_only=True, slots=True)

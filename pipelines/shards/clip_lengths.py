@@ -22,22 +22,23 @@ def length_warning(store: Store, manifest: CheckedManifest, ledger: pa.Table) ->
     if manifest.lengths_s is None:
         return ""
     # Imported here, because the readers of annotations take a tenth of a second.
-    from gblend.pipelines.annotations.lengths import differ_in_length
+    from gblend.pipelines.annotations.lengths import differ_in_length, typical_difference
 
     stated_s, found_s = manifest.lengths_s.to_numpy(), _decoded_lengths_s(store, ledger)
-    differing = np.flatnonzero(differ_in_length(found_s, stated_s, are_clips=True))
-    if not len(differing):
+    differs = differ_in_length(found_s, stated_s, are_clips=True)
+    if not differs.any():
         return ""
-    at = int(differing[0])
+    at = typical_difference(found_s, stated_s, differs)
     uri = ledger["uri"][at].as_py()
-    if is_frame_folder(uri):
-        remedy = "check --frame-rate of gblend manifest"
-    elif found_s[at] > stated_s[at]:
-        remedy = "if the files are whole videos, add --files sources to gblend manifest, and use another --out here"
-    else:
-        remedy = "check how the files were cut"
+    remedies = ["check --frame-rate of gblend manifest"] if is_frame_folder(uri) else []
+    if found_s[at] > stated_s[at]:
+        remedies.append(
+            "if the files are whole videos, add --files sources to gblend manifest, and use another --out here"
+        )
+    remedy = "; ".join(remedies) or "check how the files were cut"
+    compared = np.count_nonzero(~np.isnan(found_s))
     return (
-        f"{len(differing)} of {np.count_nonzero(~np.isnan(found_s))} stored clips have another length than annotated, "
+        f"{np.count_nonzero(differs)} of {compared} stored clips have another length than annotated, "
         f"so their labels may describe other moments: {uri} lasts {found_s[at]:.1f} s, not {stated_s[at]:.1f} s; "
         f"{remedy}"
     )

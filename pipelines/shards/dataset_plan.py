@@ -22,7 +22,9 @@ from jaxtyping import Bool, Int
 
 from gblend.errors import InputError
 from gblend.pipelines.manifest import CheckedManifest
+from gblend.pipelines.media.copies import MAX_ENTRIES
 from gblend.pipelines.media.digests import Digest
+from gblend.pipelines.media.remote_files import ListedFile
 from gblend.pipelines.settings import PreprocessConfig
 from gblend.pipelines.shards.cold_storage import require_restored
 from gblend.pipelines.shards.color_repair import is_being_repaired
@@ -40,7 +42,7 @@ from gblend.pipelines.shards.finished_shards import (
     read_ledgers,
     stored_modalities,
 )
-from gblend.pipelines.shards.media_digests import read_digests
+from gblend.pipelines.shards.media_digests import compare_digests
 from gblend.pipelines.shards.plan import ShardPlan, is_shard_name, plan_shards, shard_index
 from gblend.pipelines.shards.tensors import find_changed_features
 from gblend.schemas.features import FeatureSpec
@@ -88,6 +90,8 @@ class DatasetPlan:
     """Shards that the dataset will not need. They are removed after the job."""
     digests: Mapping[str, Digest] = field(default_factory=dict)
     """Digests of the media files, by path (`gblend.pipelines.shards.media_digests`)."""
+    checksums: Mapping[str, str] = field(default_factory=dict)
+    """What a store lists for the files, by path, if they are few enough to look for copies."""
     newer_media: tuple[str, ...] = ()
     """Media files that have changed since their clips were made. The job makes these clips again if
     ``config.on_change`` is "redo"."""
@@ -128,7 +132,10 @@ def plan_dataset(manifest: CheckedManifest, config: PreprocessConfig) -> Dataset
         raise ChangedDatasetError(f"{config.out} was made {how}: shard {name}{more}: {'; '.join(differences)}", hint)
     finished = read_ledgers(store, {name: done for name, done in documents.items() if name not in conflicts})
     paired = AUDIO_URI in manifest.table.column_names
-    media = _changed_media(store, manifest, config, finished) if config.features.modalities else _Media()
+    if config.features.modalities:
+        media = _changed_media(store, manifest, config, finished)
+    else:
+        media = _feature_files(manifest, config)
     newer = media.newer
     if config.on_change == "redo":
         changed |= newer
@@ -187,6 +194,7 @@ def plan_dataset(manifest: CheckedManifest, config: PreprocessConfig) -> Dataset
         shards=sorted(shards, key=lambda plan: (SPLITS.index(plan.split), shard_index(plan.name))),
         unused=[name for name in present if name not in planned],
         digests=media.digests,
+        checksums=media.checksums,
         newer_media=tuple(sorted({file for files in newer.values() for file in files})),
     )
 
@@ -196,11 +204,27 @@ class _Media:
     """The media files of a manifest, as they are now."""
 
     digests: dict[str, Digest] = field(default_factory=dict)
+    checksums: dict[str, str] = field(default_factory=dict)
     newer: dict[str, list[str]] = field(default_factory=dict)
     """By shard, the files that have changed or may have."""
     replaced: set[str] = field(default_factory=set)
     cold: set[str] = field(default_factory=set)
     """Files in a storage class for archives."""
+
+
+def _feature_files(manifest: CheckedManifest, config: PreprocessConfig) -> _Media:
+    """Return the checksums of files of features. They need no digests: `find_changed_features` compares them."""
+    uris = pc.unique(manifest.table["uri"])
+    if not config.media.lists_checksums or len(uris) > MAX_ENTRIES:
+        return _Media()
+    return _Media(checksums=_checksums(manifest, config.media.listed_files(uris.to_pylist())))
+
+
+def _checksums(manifest: CheckedManifest, listed: Mapping[str, ListedFile]) -> dict[str, str]:
+    """Return the checksums that a store lists; none if there are too many files to look for copies."""
+    if not listed or pc.count_distinct(manifest.table["uri"]).as_py() > MAX_ENTRIES:
+        return {}
+    return {uri: file.checksum for uri, file in listed.items()}
 
 
 def _changed_media(
@@ -209,12 +233,11 @@ def _changed_media(
     """Compare the media files with the files that the finished shards were made from."""
     columns = [name for name in ("uri", AUDIO_URI) if name in manifest.table.column_names]
     uris = [uri for name in columns for uri in pc.unique(manifest.table[name].drop_null()).to_pylist()]
-    media, stored = config.media, read_digests(store)
-    listed = media.listed_files(uris)  # A store is listed once, for digests and storage classes.
+    media = config.media
+    listed = media.listed_files(uris)  # A store is listed once, for digests, checksums and storage classes.
     digests = media.digests(uris) if media.is_local else {uri: file.digest for uri, file in listed.items()}
-    differs = {uri: now.differs_from(stored[uri]) for uri, now in digests.items() if uri in stored}
-    replaced = {uri for uri, is_other in differs.items() if is_other}
-    if finished and (moved := sum(is_other is None for is_other in differs.values())):
+    replaced, moved = compare_digests(store, digests)
+    if finished and moved:
         logger.warning(
             f"note: {moved} files were in another kind of store when {config.out} was made, so their contents are not "
             "compared; if they are other files, write to another directory"
@@ -230,7 +253,7 @@ def _changed_media(
             "write to another directory, or make their shards again with --on-change redo",
         )
     cold = {uri for uri, file in listed.items() if file.is_cold}
-    return _Media(digests=digests, newer=newer, replaced=replaced, cold=cold)
+    return _Media(digests=digests, checksums=_checksums(manifest, listed), newer=newer, replaced=replaced, cold=cold)
 
 
 def _plan_around(

@@ -15,7 +15,6 @@ import pyarrow.parquet as pq
 from gblend.errors import InputError, JobError
 from gblend.pipelines.decoding.clip_types import ClipFailure
 from gblend.pipelines.manifest import CheckedManifest
-from gblend.pipelines.media.root import MediaRoot
 from gblend.pipelines.settings import PreprocessSummary
 from gblend.pipelines.shards.clip_lengths import length_warning
 from gblend.pipelines.shards.dataset_index import index_of_shards
@@ -192,7 +191,7 @@ def _join_ledgers(dataset_plan: DatasetPlan, tally: Tally) -> pa.Table:
     ]
     positions = np.concatenate(used)
     ledger = pa.concat_tables(ledgers, promote_options="default").take(pa.array(np.argsort(positions)))
-    return _note_copies(_with_column(ledger, "split", manifest.table["split"]), dataset_plan.config.media)
+    return _note_copies(_with_column(ledger, "split", manifest.table["split"]), dataset_plan)
 
 
 def _with_column(ledger: pa.Table, name: str, values: pa.ChunkedArray) -> pa.Table:
@@ -262,12 +261,11 @@ def _to_parquet(table: pa.Table) -> bytes:
     return sink.getvalue().to_pybytes()
 
 
-def _note_copies(ledger: pa.Table, media: MediaRoot) -> pa.Table:
-    """Add `COPY` to the messages of stored clips from a disk. A store would have to be listed once more."""
-    if not media.is_local:
-        return ledger
+def _note_copies(ledger: pa.Table, dataset_plan: DatasetPlan) -> pa.Table:
+    """Add `COPY` to the messages of stored clips."""
+    media = dataset_plan.config.media
     stored = pc.unique(ledger["uri"].filter(pc.equal(ledger["status"], "ok")))
-    copies = media.find_copies(media.entry(uri.as_py()) for uri in stored)
+    copies = media.find_copies((media.entry(uri.as_py()) for uri in stored), checksums=dataset_plan.checksums)
     if not copies:
         return ledger
     is_copy = pc.is_in(ledger["uri"], value_set=pa.array(sorted({*copies, *copies.values()}), pa.string()))

@@ -107,7 +107,7 @@ def measured_videos(listing: Listing) -> SourceVideos:
 def look_for_copies(listing: Listing) -> dict[str, str]:
     """Find entries with the same contents, with a progress bar."""
     with progress(f"look for copies among {len(listing.files)} files", "files"):
-        return listing.root.find_copies(listing.entries())
+        return listing.root.find_copies(listing.entries(), checksums=listing.checksums)
 
 
 @dataclass(frozen=True, kw_only=True, slots=True)

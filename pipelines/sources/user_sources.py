@@ -99,7 +99,7 @@ def _folder(
             below the class ("folders"), clips in whose paths a regular expression finds the same text, or none
             ("files").
     """
-    listing = flags.list_videos()
+    listing = flags.list_videos().without_previews()
     files = listing.files
     require_no_linked_clips(listing)
     copies = look_for_copies(listing)

@@ -5,6 +5,7 @@ import re
 import shutil
 from pathlib import Path
 
+import numpy as np
 import pyarrow.parquet as pq
 import pytest
 
@@ -84,11 +85,13 @@ def test_a_table_gives_the_rate_in_a_column_or_by_the_flag(tmp_path):
 
     assert rates("25", "30000/1001", "?") == [25.0, 30000 / 1001, None]
     assert rates("29,97", "23,976") == [29.97, 23.976]
+    assert rates("23,976", "25") == [23.976, 25.0]
+    assert rates("29,970", "12,500") == [29.97, 12.5]
     assert rates("25", "", frame_rate=5) == [25.0, 5.0]
     for cells, flags, problem in (
         (("25", ""), {}, "a1/ is a folder of frames .* add --frame-rate"),
         (("25", "0"), {}, "(line|row) [23]: FPS of a1/ must be between .* --bad-rows report"),
-        (("25", "1,000"), {}, "FPS of a1/ must be between"),
+        (("25", "1,000"), {}, "FPS of a1/ is '1,000', which can mean 1 or 1000 .* without a comma"),
         (("25",), {"frame_rate": 5}, "--frame-rate 5 changes nothing"),
         (("",), {"frame_rate": float("nan")}, "must be between"),
     ):
@@ -121,11 +124,14 @@ def groups_of(root, **options):
         ("{c}/{v}/", "{c}/{v}/hands/"),
         ("{c}/{v}/rgb/", "{c}/{v}/depth/", "{c}/{v}/skeleton/"),
         ("{c}/train/{v}/", "{c}/train/{v}/faces/track1/", "{c}/train/{v}/faces/track2/"),
+        ("{c}/{v}/faces/1/", "{c}/{v}/faces/2/"),
+        ("{c}/{v}/rgb/cam1/", "{c}/{v}/rgb/cam2/"),
+        ("{c}/{v}.mp4", "{c}/{v}/faces/", "{c}/{v}/hands/"),
         ("left{c}/rgb_frames/{v}/", "left{c}/depth/{v}/"),
     ],
 )
 def test_the_views_of_a_video_are_one_group(views, groups, tmp_path):
-    touch(tmp_path, *(view + "{n}.jpg" for view in views))
+    touch(tmp_path, *(view + "{n}.jpg" * view.endswith("/") for view in views))
     group = groups_of(tmp_path, groups=groups)
     of_videos = [{group[view.format(c=c, v=f"{c}{take}")] for view in views} for c in "ab" for take in range(3)]
     assert [len(each) for each in of_videos] == [1] * 6
@@ -148,20 +154,109 @@ def test_other_folders_of_frames_stay_groups_of_their_own(patterns, tmp_path):
     assert list(group.values()) == list(group)
 
 
+def fill(root, counts):
+    """Write empty frames into folders, and empty files where the count is None."""
+    for name, count in counts.items():
+        for path in [root / name] if count is None else [root / name / f"{n}.png" for n in range(count)]:
+            path.parent.mkdir(parents=True, exist_ok=True)
+            path.touch()
+
+
 @pytest.mark.parametrize(
-    ("folders", "clips"),
+    ("pattern", "groups"),
     [
-        ({"": 12, "faces": 12}, ["v"]),
-        ({"": 1, "a": 12}, ["v/a/"]),
-        ({"": 2, "a": 12, "b": 12}, ["v/a/", "v/b/"]),
-        ({"": 3, "a": 40}, ["v/a/"]),
+        ("{c}/{v}_part{take}/{view}/", "names"),
+        ("{c}/{v}/take{take}/{view}/", "folders"),
+        ("{c}/{view}/{v}/take{take}/", "folders"),
     ],
 )
-def test_a_folder_to_predict_is_one_video_unless_its_own_images_are_few(folders, clips, tmp_path):
-    for name, count in folders.items():
-        write_frames(tmp_path / "v" / name, range(count))
+def test_parts_and_people_are_found_without_the_names_of_views(pattern, groups, tmp_path):
+    video_of = {
+        pattern.format(c=c, v=v, take=take, view=view): v
+        for c in "ab"
+        for v in ("ann", "bob", "cy")
+        for take in (1, 2)
+        for view in ("rgb", "depth")
+    }
+    fill(tmp_path, dict.fromkeys(video_of, 2))
+    assert groups_of(tmp_path, groups=groups) == video_of
+
+
+@pytest.mark.parametrize("portraits", [1, 12])
+def test_images_in_the_folder_of_a_person_take_no_clip_out_of_the_group(portraits, tmp_path):
+    takes = [f"{c}/{person}/{take}/" for c in "ab" for person in ("ann", "bob", "cy") for take in ("one", "two")]
+    fill(tmp_path, {**dict.fromkeys(takes, 12), "b/ann/": portraits})
+    group = groups_of(tmp_path, groups="folders")
+    assert len({(uri.split("/")[1], name) for uri, name in group.items()}) == len({*group.values()}) == 3
+
+
+@pytest.mark.parametrize(
+    ("videos", "others", "clips", "note"),
+    [
+        ("a/2024/{}/", {"a/2024/": 1}, 20, "a/2024/ has few images"),
+        ("a/2024/{}/", {"a/2024/": 15}, 20, "a/2024/ has few images"),
+        ("a/2024/{}/", {"a/2024/": 40}, 21, "are not taken for views of a/2024/"),
+        ("a/2024/frames/{}/", {}, 20, "are not taken for views of a/2024/"),
+    ],
+)
+def test_a_folder_of_many_videos_is_split(videos, others, clips, note, tmp_path):
+    fill(tmp_path, {**{videos.format(at): 8 for at in range(20)}, **others, "b/0/": 8})
+    manifest = gb.Manifest.from_folder(tmp_path, frame_rate=8)
+    splits = [row["split"] for row in manifest.table.to_pylist() if row["uri"].startswith("a/")]
+    assert (len(splits), splits.count("val"), splits.count("test")) == (clips, 2, 2)
+    assert notes_of(manifest, note)
+    assert not notes_of(manifest, "all the same")
+
+
+def test_the_faces_of_the_only_video_of_a_class_stay_together(tmp_path):
+    fill(tmp_path, {**{f"a/v/faces/{at}/": 2 for at in range(8)}, "b/0/": 2})
+    assert len({*groups_of(tmp_path).values()}) == 2
+    assert not notes_of(gb.Manifest.from_folder(tmp_path, frame_rate=8), "scores are too good")
+
+
+@pytest.mark.parametrize(
+    ("counts", "clips", "note"),
+    [
+        ({"": 2, "audio.wav": None}, ["v"], ""),
+        ({"": 12, "faces": 12}, ["v"], "left out: faces/"),
+        ({"": 12, "hands": 12}, ["v"], "left out: hands/"),
+        ({"": 4, **{f"faces/{at}": 8 for at in range(8)}}, ["v"], "left out: faces/0/"),
+        ({"": 4, "faces/0.mp4": None}, ["v"], "left out: faces/0.mp4"),
+        ({"": 1, "a": 12}, ["v/a/"], "previews"),
+        ({"": 3, "a": 30, "b": 30}, ["v/a/", "v/b/"], "previews"),
+        ({"": 3, "frames/a": 8}, ["v/frames/a/"], "previews"),
+        ({"": 8, "a": 90}, ["v/a/"], "previews"),
+        ({"": 12, "a": 16, "m/x.mp4": None}, ["v/a/", "v/m/x.mp4"], "holds the video m/x.mp4"),
+        ({"2024": 2, "2024/a": 8}, ["v/2024/a/"], "2024/ has few images"),
+    ],
+)
+def test_a_folder_to_predict_is_one_video_unless_its_images_are_previews(counts, clips, note, tmp_path, caplog):
+    fill(tmp_path / "v", counts)
     sources, _ = find_sources(tmp_path / "v", MediaRoot(frame_rate_hz=4.0))
     assert [source.name for source in sources] == [f"{tmp_path}/{name}" for name in clips]
+    assert note in caplog.text if note else not caplog.text
+
+
+def test_a_table_may_name_a_folder_of_few_frames_above_others(tmp_path):
+    fill(tmp_path, {"v": 2, "v/hands": 8})
+    rows = [{"path": "v", "label": "a", "split": "train"}]
+    assert first_row(gb.Manifest.from_table(rows, videos=tmp_path, frame_rate=8))["uri"] == "v/"
+
+
+def test_a_bucket_is_listed_once_for_its_copies_which_preprocess_notes_too(
+    tmp_path, s3_bucket, one_process, monkeypatch
+):
+    for take in range(3):
+        write_frames(tmp_path / f"v/a/{take}", range(take, take + 4))
+    write_frames(tmp_path / "v/a/renamed", range(4), "{}.png")
+    upload(tmp_path / "v", url := f"s3://{s3_bucket}/v")
+    request, asked = Store.request, set()
+    monkeypatch.setattr(Store, "request", lambda store, name, call: asked.add(name) or request(store, name, call))
+    manifest = gb.Manifest.from_folder(url, frame_rate=10, val=0.0, test=0.0)
+    assert notes_of(manifest, "1 files are copies")
+    assert asked == {""}
+    ledger = gb.preprocess(manifest, out=tmp_path / "data", modalities=["rgb"], rgb=RGB).ledger().to_pylist()
+    assert [row["uri"] for row in ledger if "is a copy" in (row["message"] or "")] == ["a/0/", "a/renamed/"]
 
 
 def test_copies_of_a_folder_are_one_group_whatever_their_frames_are_called(tmp_path):
@@ -176,6 +271,16 @@ def test_copies_of_a_folder_are_one_group_whatever_their_frames_are_called(tmp_p
     assert notes_of(gb.Manifest.from_folder(tmp_path, frame_rate=8), "1 files are copies")
 
 
+def test_copied_features_in_a_bucket_are_noted(tmp_path, s3_bucket, one_process):
+    (tmp_path / "v/a").mkdir(parents=True)
+    for name, value in (("0", 0.0), ("1", 1.0), ("copy", 0.0)):
+        np.save(tmp_path / f"v/a/{name}.npy", np.full((4, 2), value, np.float32))
+    upload(tmp_path / "v", url := f"s3://{s3_bucket}/v")
+    manifest = gb.Manifest.from_folder(url, val=0.0, test=0.0)
+    ledger = gb.preprocess(manifest, out=tmp_path / "data").ledger().to_pylist()
+    assert [row["uri"] for row in ledger if "is a copy" in (row["message"] or "")] == ["a/0.npy", "a/copy.npy"]
+
+
 def kinetics(root, **flags):
     (root / "train.csv").write_text("label,youtube_id,time_start,time_end,split\nrun,madeUpClip0,10,20,train\n")
     return gb.Manifest.from_dataset("kinetics", root / "v", annotations=root / "train.csv", **flags)
@@ -184,7 +289,7 @@ def kinetics(root, **flags):
 def test_kinetics_is_read_from_frames_whose_length_is_compared(tmp_path):
     write_frames(tmp_path / "v/run/madeUpClip0_000010_000020", range(1, 21))
     assert not notes_of(kinetics(tmp_path, frame_rate=2), "length")
-    assert notes_of(kinetics(tmp_path, frame_rate=1), "lasts 20.0 s, not 10.0 s")
+    assert notes_of(kinetics(tmp_path, frame_rate=1), "lasts 20.0 s, not 10.0 s; if the files are whole videos")
     with pytest.raises(gb.InputError, match=r"folders of frames, .* add --frame-rate"):
         kinetics(tmp_path)
 
@@ -195,6 +300,8 @@ def test_kinetics_is_read_from_frames_whose_length_is_compared(tmp_path):
         ((10, 4, 10), None),
         ((10, 30, 10), "1 of 3 stored clips have another length .* lasts 30.0 s, not 10.0 s; .* --files sources"),
         ((4, 4, 10), "2 of 3 stored clips have another length"),
+        ((4, 30, 30), "3 of 3 stored clips .* lasts 30.0 s, not 10.0 s; .* --files sources"),
+        ((30, 4, 4), "3 of 3 stored clips .* lasts 4.0 s, not 10.0 s; check how"),
     ],
 )
 def test_preprocess_counts_the_remote_files_whose_length_is_not_annotated(lengths_s, warning, tmp_path, caplog):
@@ -208,6 +315,12 @@ def test_preprocess_counts_the_remote_files_whose_length_is_not_annotated(length
     manifest = gb.Manifest.load(tmp_path / "clips.parquet", videos=url)
     gb.preprocess(manifest, out=tmp_path / "data", modalities=["logmel"], clips_per_shard=2)
     assert re.search(warning, caplog.text) if warning else "another length" not in caplog.text
+
+
+def test_preprocess_names_both_flags_for_frames_that_last_too_long(tmp_path, one_process, caplog):
+    write_frames(tmp_path / "v/run/madeUpClip0_000010_000020", range(1, 21))
+    gb.preprocess(kinetics(tmp_path, frame_rate=1), out=tmp_path / "data", modalities=["rgb"], rgb=RGB)
+    assert re.search("1 of 1 stored clips .* --frame-rate .* --files sources", caplog.text)
 
 
 @pytest.mark.parametrize(

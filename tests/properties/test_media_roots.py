@@ -2,7 +2,7 @@
 
 A tree on a disk, in a bucket, and in a bucket with an empty object for each folder, as the S3 console writes it, has
 the same manifest and the same predictions. The same entries have digests, and these are equal for the same entries.
-No source lies in two splits: a source is a recording with its copies and its other views.
+No source lies in two splits: a source is a recording with its copies, its parts and its other views.
 """
 
 import random
@@ -24,17 +24,29 @@ from tests.support.media import write_media
 
 RATE_HZ = 4.0
 
-KINDS = {
-    "photos": ["photo"],
-    "videos": ["video"],
-    "frames": ["frames", "frames with faces", "rgb and depth"],
-    "mixed": ["video", "frames", "frames with faces", "rgb and depth"],
+ENDINGS = {
+    "photo": [".png"],
+    "video": [".mkv"],
+    "frames": ["/"],
+    "frames with faces": ["/", "/faces/"],
+    "rgb and depth": ["/rgb/", "/depth/"],
+    "tracks alone": ["/faces/1/", "/faces/2/"],
+    "parts with views": ["_part1/rgb/", "_part1/depth/", "_part2/rgb/"],
+    "video with faces": [".mkv", "/faces/"],
 }
-"""The kinds of sources in each kind of tree."""
+"""What makes the entries of each kind of source from its name."""
+
+KINDS = {
+    "photos": ["photo"] * 4,
+    "videos": ["video"] * 4,
+    "frames": ["frames", "frames with faces", "tracks alone", "parts with views"],
+    "mixed": ["video", "frames", "video with faces", "rgb and depth"],
+}
+"""The sources of a class in each kind of tree."""
 
 STRAY_FILES = ("README", "notes.txt", "cat/.DS_Store", "cat/._a.mp4", "dog/labels.json", "__MACOSX/cat/a.jpg")
 
-NAMES = ("ant", "bee 2", "caf\u00e9", "d.e", "elk+fox", "gnu%20", "hen", "ibis")
+NAMES = ("ant", "bee 2", "caf\u00e9", "d.e", "elk+fox", "gnu%20", "hen", "ibis", "jay", "kea")
 
 
 @dataclass
@@ -49,25 +61,23 @@ class Tree:
     def image(self, _number: int = 0) -> np.ndarray:
         return np.frombuffer(self.rng.randbytes(16 * 16 * 3), np.uint8).reshape(16, 16, 3).copy()
 
-    def write_source(self, name: str, kind: str) -> list[str]:
-        """Write a source, and return the endings that make its entries of its name."""
-        (self.root / name).parent.mkdir(parents=True, exist_ok=True)
-        if kind == "photo":
-            Image.fromarray(self.image()).save(self.root / f"{name}.png")
-            return [".png"]
-        if kind == "video":
-            write_media(self.root / f"{name}.mkv", pts_s=[0.0, 0.25], image=self.image)
-            return [".mkv"]
-        views = {"frames": ["/"], "frames with faces": ["/", "/faces/"], "rgb and depth": ["/rgb/", "/depth/"]}[kind]
-        for view in views:
-            (self.root / f"{name}{view}").mkdir(parents=True, exist_ok=True)
+    def write(self, uri: str) -> None:
+        """Write a photo, a video or a folder of frames."""
+        if uri.endswith("/"):
             for number in (1, 2):
-                Image.fromarray(self.image()).save(self.root / f"{name}{view}{number}.png")
-        return views
+                self.write(f"{uri}{number}.png")
+            return
+        (self.root / uri).parent.mkdir(parents=True, exist_ok=True)
+        if uri.endswith(".png"):
+            Image.fromarray(self.image()).save(self.root / uri)
+        else:
+            write_media(self.root / uri, pts_s=[0.0, 0.25], image=self.image)
 
     def add_source(self, name: str, kind: str, *, copy: str | None) -> None:
-        endings = self.write_source(name, kind)
-        self.source_of |= {name + ending: name for ending in endings}
+        endings = ENDINGS[kind]
+        for ending in endings:
+            self.write(name + ending)
+            self.source_of[name + ending] = name
         if copy is not None:
             duplicate = shutil.copytree if endings[0].endswith("/") else shutil.copy
             duplicate(self.root / (name + endings[0]), self.root / (copy + endings[0]))
@@ -76,12 +86,14 @@ class Tree:
 
 def generate(root: Path, kind: str, seed: int) -> Tree:
     rng = random.Random(f"{case_seed()} {kind} {seed}")
-    tree = Tree(root, rng)
-    for label in ("cat", "dog"):
-        *names, copy = (f"{label}/{name}" for name in rng.sample(NAMES, 5))
-        kinds = rng.sample((KINDS[kind] * 4)[:4], 4)
-        for name, source_kind in zip(names, kinds, strict=True):
+    tree, own_names = Tree(root, rng), rng.sample(NAMES, 10)
+    for folder, of_class in (("cat/", own_names[:5]), ("dog/2024/", own_names[5:])):
+        *names, copy = (folder + name for name in of_class)
+        for name, source_kind in zip(names, rng.sample(KINDS[kind], 4), strict=True):
             tree.add_source(name, source_kind, copy=copy if name == names[0] else None)
+    if kind != "photos":
+        for name in ("dog/2024/preview_1.png", "plot1.png", "plot2.png", "plot3.png"):
+            tree.write(name)
     for name in rng.sample(STRAY_FILES, 3):
         (root / name).parent.mkdir(parents=True, exist_ok=True)
         (root / name).write_text(name)

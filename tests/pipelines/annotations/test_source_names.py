@@ -19,7 +19,7 @@ def test_only_whole_copies_are_found(tmp_path):
         (tmp_path / name).parent.mkdir(exist_ok=True)
         (tmp_path / name).write_bytes(data)
     root = MediaRoot(url=str(tmp_path))
-    assert root.find_copies(map(root.entry, [*videos, "dog/gone.mp4"])) == {"dog/a.mp4": "cat/c.mp4"}
+    assert root.find_copies(map(root.entry, [*videos, "dog/gone.mp4"]), checksums={}) == {"dog/a.mp4": "cat/c.mp4"}
 
 
 def test_copies_stay_in_one_split_and_other_labels_are_named():
