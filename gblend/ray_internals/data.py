@@ -1,6 +1,7 @@
-"""Settings of Ray Data that Ray 2.55 lacks, or with which it fails."""
+"""Settings of Ray Data that older versions of Ray lack, or with which they fail."""
 
 import inspect
+from importlib import import_module
 from typing import Any
 
 from gblend.supported import minor_version
@@ -14,13 +15,9 @@ def reserve_nothing(context: Any) -> None:
     context.op_resource_reservation_enabled = False
     if _is_ray_2_55():
         # Its policy for these shares raises an AttributeError if there are none. The others limit the number of tasks.
-        from ray.data._internal.execution import backpressure_policy as policies
-
-        kept = [
-            policy
-            for policy in policies.ENABLED_BACKPRESSURE_POLICIES
-            if policy is not policies.ResourceBudgetBackpressurePolicy
-        ]
+        policies = import_module("ray.data._internal.execution.backpressure_policy")
+        failing = policies.ResourceBudgetBackpressurePolicy
+        kept = [policy for policy in policies.ENABLED_BACKPRESSURE_POLICIES if policy is not failing]
         context.set_config(policies.ENABLED_BACKPRESSURE_POLICIES_CONFIG_KEY, kept)
 
 
@@ -39,7 +36,7 @@ def request_cpu_nodes(context: Any, label_selector: dict[str, str]) -> None:
 def concurrency_options(calls: int) -> tuple[dict[str, Any], dict[str, Any]]:
     """Return the options of an ``ActorPoolStrategy``, and of its step, for actors that take several calls at a time.
 
-    Ray 2.55 has only the option of the step, which later versions deprecate.
+    Before 2.59, Ray has only the option of the step, which later versions deprecate.
     """
     from ray.data import ActorPoolStrategy
 
