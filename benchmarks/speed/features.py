@@ -42,6 +42,7 @@ from gblend.pipelines.annotations import from_csv
 from gblend.pipelines.build_manifest import build_manifest
 from gblend.pipelines.dataset import PreprocessConfig, preprocess
 from gblend.pipelines.manifest import write_manifest
+from gblend.pipelines.media.listing import list_root
 from gblend.pipelines.media.root import MediaRoot
 from gblend.recipes import features
 from gblend.runs.runner import Runner
@@ -70,7 +71,7 @@ def write_features(folder: Path, clips: int) -> str:
         columns[name] = pa.array(list(vectors.astype(np.float32)))
     path, manifest, data = (str(folder / name) for name in ("features.parquet", "clips.parquet", "data"))
     pq.write_table(pa.table(columns), path)
-    write_manifest(build_manifest(from_csv(path, videos=path), files=MediaRoot(url=path).listing().files)[0], manifest)
+    write_manifest(build_manifest(from_csv(path, videos=path), files=list_root(MediaRoot(url=path)).files)[0], manifest)
     preprocess(PreprocessConfig(manifest=manifest, videos=path, out=data, clips_per_shard=1000))
     return data
 

@@ -25,6 +25,7 @@ from gblend.pipelines.annotations.text_files import plain_name
 from gblend.pipelines.annotations.times import has_decimal_comma
 from gblend.pipelines.annotations.user_table import Cells, read_spans
 from gblend.pipelines.decoding.clip_types import AudioFile
+from gblend.pipelines.media.listing import list_root
 from gblend.pipelines.media.root import MediaRoot
 from gblend.schemas.tables import AUDIO_REPLACES, AUDIO_URI
 from gblend.storage.files import Store
@@ -145,7 +146,7 @@ def _list_near(named: Any, media: MediaRoot, takes_folder: Callable[[str], bool]
     paths = pc.unique(pa.concat_arrays([named, plain, without_root(plain, media.url)])).to_pylist()
     if len({path.rpartition("/")[0] for path in paths}) <= MAX_LISTED_FOLDERS:
         with_frames = takes_folder is not None or media.frame_rate_hz is not None
-        files = media.listing(takes_folder=takes_folder, enters=folders_near(paths, with_frames=with_frames)).files
+        files = list_root(media, takes_folder=takes_folder, enters=folders_near(paths, with_frames=with_frames)).files
         if not pairs_by_stem(files):
             return files
-    return media.listing(takes_folder=takes_folder).files
+    return list_root(media, takes_folder=takes_folder).files

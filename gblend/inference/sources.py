@@ -36,7 +36,7 @@ from gblend.pipelines.annotations.match_files import index_in, without_extension
 from gblend.pipelines.annotations.source_names import are_frames
 from gblend.pipelines.annotations.text_beside import ENDINGS
 from gblend.pipelines.decoding.clip_types import AudioFile, ClipFailure
-from gblend.pipelines.media.listing import Listing
+from gblend.pipelines.media.listing import Listing, list_root
 from gblend.pipelines.media.names import is_frame_folder, split_source, without_extension
 from gblend.pipelines.media.root import MediaEntry, MediaRoot
 from gblend.pipelines.settings import TENSOR_EXTENSIONS
@@ -239,7 +239,7 @@ def _extension_by_content(head: bytes) -> str:
 
 
 def _sources_in(media: MediaRoot, *, tensors: bool) -> Iterator[Source]:
-    listing = media.listing().without_previews()
+    listing = list_root(media).without_previews()
     folder, files, frames, notes = media.url, listing.files, listing.frames, list(listing.notes)
     if frames is not None:
         notes += [*frames.flow_notes, *frames.unclear_notes]

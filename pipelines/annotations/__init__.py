@@ -19,8 +19,8 @@ from gblend.pipelines.annotations.events.cut_clips import CutConfig, CutVideos, 
 from gblend.pipelines.annotations.events.read_events import read_events
 from gblend.pipelines.annotations.events.videos import SourceVideos
 from gblend.pipelines.annotations.file_names import FileContents, name_files
-from gblend.pipelines.annotations.files import pick_files
 from gblend.pipelines.annotations.folder import from_folder
+from gblend.pipelines.annotations.named_lists import pick_files
 from gblend.pipelines.annotations.table import Annotations, BadRows, draw_validation
 from gblend.pipelines.annotations.text_files import BadRow, open_texts
 from gblend.pipelines.annotations.user_table import from_csv, parse_table

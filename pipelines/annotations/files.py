@@ -9,20 +9,16 @@ of network drives.
 """
 
 import re
-from collections.abc import Iterable, Sequence
-from fnmatch import fnmatchcase
+from collections.abc import Iterable
 from typing import Any
 
 import numpy as np
 import pyarrow as pa
 
-from gblend.errors import InputError
 from gblend.pipelines.annotations.columns import pc, to_mask
 from gblend.pipelines.annotations.table_files import MEDIA_INSIDE
 from gblend.pipelines.media.names import IMAGE_EXTENSIONS
-from gblend.pipelines.media.root import MediaRoot
 from gblend.pipelines.settings import TENSOR_EXTENSIONS
-from gblend.storage.files import list_directory
 
 VIDEO_EXTENSIONS_BY_FORMAT = {
     "mov,mp4": ".mp4 .m4v .mov .qt .3gp .3gpp .3g2 .f4v .mj2 .insv .lrv",
@@ -204,40 +200,6 @@ def _pattern(extensions: Iterable[str]) -> str:
     endings = "|".join(re.escape(extension.removeprefix(".")) for extension in sorted(extensions))
     folders = "|/$" if {*VIDEO_EXTENSIONS} <= {*extensions} else ""  # Whoever means all videos means these, too.
     return rf"(?i)[^/]\.({endings})${folders}"
-
-
-def pick_files(given: Sequence[str], names: Sequence[str]) -> list[str]:
-    """Return the annotation files with these names, among given files and those in given folders.
-
-    A ``*`` in a name stands for any text. Files that are not directly in a folder are looked for further below. In a
-    folder, every name needs a file, because without one of its lists, a dataset would lack a split and nobody would
-    notice. Whoever names files may leave some out.
-    """
-    folders = {path.rstrip("/"): list_directory(path) for path in given}
-    files = [file for path, entries in folders.items() for file in ([f"{path}/{name}" for name in entries] or [path])]
-    picked = {name: _named(name, files) for name in names}
-    if not all(picked.values()):
-        below = []
-        for path in (path for path, entries in folders.items() if entries):
-            paths: Any = MediaRoot(url=path).listing().files
-            below += [f"{path}/{file}" for file in paths.filter(pa.array(~are_hidden(paths))).to_pylist()]
-        picked = {name: of_name or _named(name, below) for name, of_name in picked.items()}
-    missing = [name for name, of_name in picked.items() if not of_name]
-    if missing and (any(folders.values()) or len(missing) == len(names)):
-        raise InputError(
-            f"--annotations: {' and '.join(missing)} cannot be found in {', '.join(given) or 'nothing'}; name the "
-            f"folder that holds {', '.join(names)}, or each of these files"
-        )
-    by_name: dict[str, str] = {}
-    for file in dict.fromkeys(file for of_name in picked.values() for file in of_name):
-        other = by_name.setdefault(file.rpartition("/")[2].lower(), file)
-        if other != file:
-            raise InputError(f"--annotations: {other} and {file} have the same name; name the files that you mean")
-    return list(by_name.values())
-
-
-def _named(name: str, files: Iterable[str]) -> list[str]:
-    return [file for file in files if fnmatchcase(file.rpartition("/")[2].lower(), name.lower())]
 
 
 def to_paths(files: Iterable[str] | pa.Array) -> Any:

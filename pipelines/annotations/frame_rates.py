@@ -34,7 +34,7 @@ def rate_column(annotations: Annotations) -> str:
 
 
 def folders_of_table(annotations: Annotations, media: MediaRoot) -> Callable[[str], bool] | None:
-    """Return ``takes_folder`` of `MediaRoot.listing` for the root of a table.
+    """Return ``takes_folder`` of `list_root` for the root of a table.
 
     If the table has the rates or names images, only the folders that it names are videos.
     """

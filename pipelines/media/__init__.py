@@ -1,4 +1,4 @@
-"""Where the media lie. A `MediaRoot` lists its entries, tells them apart and brings them onto a disk.
+"""Where the media lie. `list_root` finds the entries of a `MediaRoot`, which tells them apart and fetches them.
 
 root.py                `MediaRoot`, a directory with its rules, and `MediaEntry`: a file, a folder of frames, an image
   names.py             the kind of an entry, by its path

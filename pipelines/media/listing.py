@@ -1,4 +1,4 @@
-"""List what lies below a root, in the same way on a disk and in a store (`MediaRoot.listing`).
+"""List what lies below a root, in the same way on a disk and in a store.
 
 Paths stay in an Arrow column, because a root may have millions. Links to folders may lead out of the root, so they are
 followed only by its rule. Folders that cannot be read are left out, and so are names that are not UTF-8, because Arrow
@@ -52,9 +52,16 @@ class Listing:
 
 
 def list_root(
-    root: MediaRoot, *, takes_folder: Callable[[str], bool] | None, enters: Callable[[str], bool] | None
+    root: MediaRoot, *, takes_folder: Callable[[str], bool] | None = None, enters: Callable[[str], bool] | None = None
 ) -> Listing:
-    """Return the result of `MediaRoot.listing`."""
+    """List everything below a root.
+
+    Args:
+        root: The directory with its rules.
+        takes_folder: Chooses by their paths the folders of numbered images that are videos. Default: all if the root
+            has a frame rate, and otherwise none.
+        enters: Chooses the folders to list, for which a store gets one request each. Default: all.
+    """
     frames = None
     if takes_folder is not None:
         frames = FrameFolders(takes_folder)

@@ -9,7 +9,6 @@ from collections.abc import Callable, Iterable, Iterator, Mapping
 from contextlib import contextmanager
 from dataclasses import dataclass, replace
 from itertools import islice
-from typing import TYPE_CHECKING
 
 from gblend.pipelines.decoding.errors import DecodeError
 from gblend.pipelines.media.copies import MAX_ENTRIES, local_copies, remote_copies
@@ -23,9 +22,6 @@ from gblend.schemas.tables import FRAME_RATES_HZ
 from gblend.storage.files import Store, is_local
 from gblend.storage.paths import absolute
 from gblend.storage.store_errors import lists_checksums
-
-if TYPE_CHECKING:
-    import gblend.pipelines.media.listing
 
 
 @dataclass(frozen=True, kw_only=True, slots=True)
@@ -98,21 +94,6 @@ class MediaRoot:
         if rate_hz is None or not is_frame_folder(uri):
             return MediaEntry(root=self, uri=uri)
         return MediaEntry(root=self, uri=uri, frame_rate_hz=float(rate_hz))
-
-    def listing(
-        self, *, takes_folder: Callable[[str], bool] | None = None, enters: Callable[[str], bool] | None = None
-    ) -> "gblend.pipelines.media.listing.Listing":
-        """List everything below the root.
-
-        Args:
-            takes_folder: Chooses by their paths the folders of numbered images that are videos. Default: all if the
-                root has a frame rate, and otherwise none.
-            enters: Chooses the folders to list, for which a store gets one request each. Default: all.
-        """
-        # Imported here, because it needs the readers of annotations, which take a decoder a tenth of a second.
-        from gblend.pipelines.media.listing import list_root
-
-        return list_root(self, takes_folder=takes_folder, enters=enters)
 
     def digests(self, uris: Iterable[str], *, only_samples: bool = False) -> dict[str, Digest]:
         """Return the digests of the readable entries among ``uris``. Those on a web server or in a table have none."""

@@ -45,7 +45,7 @@ class ManifestPaths:
         return MediaRoot(url=self.videos, follow_links=self.follow_links, frame_rate_hz=self.frame_rate)
 
     def list_videos(self, takes_folder: Callable[[str], bool] | None = None) -> Listing:
-        """List the video root as `MediaRoot.listing` does, and refuse a frame rate that applies to no folder."""
+        """List the video root as `list_root` does, and refuse a frame rate that applies to no folder."""
         listing = list_videos(self.media, takes_folder=takes_folder)
         if self.frame_rate is not None and listing.frames is not None and not listing.frames.lengths:
             require_no_linked_clips(listing)

@@ -12,7 +12,7 @@ from collections.abc import Mapping
 from typing import Literal
 
 from gblend.pipelines.annotations.clip_list import ClipList, ListedClip
-from gblend.pipelines.annotations.files import pick_files
+from gblend.pipelines.annotations.named_lists import pick_files
 from gblend.pipelines.annotations.table import Annotations, BadRows, draw_validation
 from gblend.pipelines.annotations.text_files import Text, open_texts
 from gblend.pipelines.sources.build import BuiltManifest, ListFlags, build

@@ -11,7 +11,7 @@ from functools import partial
 
 from gblend.pipelines.annotations.clip_list import ClipList, ListedClip
 from gblend.pipelines.annotations.file_names import name_files
-from gblend.pipelines.annotations.files import pick_files
+from gblend.pipelines.annotations.named_lists import pick_files
 from gblend.pipelines.annotations.splits import split_from_filename
 from gblend.pipelines.annotations.table import Annotations, BadRows, draw_validation
 from gblend.pipelines.annotations.text_files import Text, csv_rows, open_texts, whole_number

@@ -17,7 +17,7 @@ from gblend.pipelines.annotations.files import (
 )
 from gblend.pipelines.annotations.match_files import base_names, parent_folders, stems
 from gblend.pipelines.manifest_report import ManifestReport
-from gblend.pipelines.media.listing import Listing
+from gblend.pipelines.media.listing import Listing, list_root
 from gblend.pipelines.media.local_tree import PassedOver, walk
 from gblend.pipelines.media.names import IMAGE_EXTENSIONS
 from gblend.pipelines.media.root import MediaRoot
@@ -88,9 +88,9 @@ def archive_notes(listing: Listing, report: ManifestReport) -> list[str]:
 
 
 def list_videos(media: MediaRoot, *, takes_folder: Callable[[str], bool] | None = None) -> Listing:
-    """Return `MediaRoot.listing`, with a progress bar, and log its notes."""
+    """Return `list_root`, with a progress bar, and log its notes."""
     with progress(f"list {media.url}", "files") as bar:
-        listing = media.listing(takes_folder=takes_folder)
+        listing = list_root(media, takes_folder=takes_folder)
         bar.step(len(listing.files), None, "")
     files = listing.files
     is_packed = not media.is_table and are_media(files, ARCHIVE_EXTENSIONS).any()

@@ -22,6 +22,7 @@ from gblend.inference.sources import find_sources
 from gblend.inference.video_parts import SlidingWindow, decode_video
 from gblend.pipelines.decoding.clip_types import ClipRequest, DecodeJob, SourceRequest
 from gblend.pipelines.decoding.subprocess_client import shared_decoder
+from gblend.pipelines.media.listing import list_root
 from gblend.pipelines.media.root import MediaRoot
 from gblend.pipelines.settings import PreprocessConfig
 from gblend.pipelines.shards.write_shard import write_shard
@@ -240,7 +241,7 @@ def test_a_linked_split_is_refused_or_followed_and_other_links_are_noted(tmp_pat
         with pytest.raises(gblend.InputError, match=r"is a link to a folder with clips, .* add --follow-links"):
             make()
     assert kinetics(follow_links=True).table["uri"].to_pylist() == [f"{split}/{name}" for split, name in names.items()]
-    assert len(MediaRoot(url=str(root), follow_links=True).listing().files) == 3
+    assert len(list_root(MediaRoot(url=str(root), follow_links=True)).files) == 3
 
 
 def test_folders_that_may_not_be_read_are_left_out(tmp_path):
@@ -249,7 +250,8 @@ def test_folders_that_may_not_be_read_are_left_out(tmp_path):
         pytest.skip("root may read every folder, and setpriv is not installed")
     touch(tmp_path, "dog/a.mp4", "lost+found/b.mp4", "private/c.mp4")
     code = (
-        "import sys; from gblend.pipelines.media.root import MediaRoot; found = MediaRoot(url=sys.argv[1]).listing(); "
+        "import sys; from gblend.pipelines.media.root import MediaRoot; "
+        "from gblend.pipelines.media.listing import list_root; found = list_root(MediaRoot(url=sys.argv[1])); "
         "print(*found.notes, *found.files, sep='\\n')"
     )
     for name in ("lost+found", "private"):

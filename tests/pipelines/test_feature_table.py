@@ -25,6 +25,7 @@ from gblend.pipelines.dataset import ChangedDatasetError, PreprocessConfig, prep
 from gblend.pipelines.decoding.clip_types import DecodeLimits
 from gblend.pipelines.feature_table import FeatureTable
 from gblend.pipelines.manifest import write_manifest
+from gblend.pipelines.media.listing import list_root
 from gblend.pipelines.media.root import MediaRoot
 from gblend.storage.dataset_files import read_dataset_info
 
@@ -65,7 +66,7 @@ def write_steps(path, audio):
 
 
 def config(path, **changes):
-    table, report = build_manifest(from_csv(path, videos=path), files=MediaRoot(url=path).listing().files)
+    table, report = build_manifest(from_csv(path, videos=path), files=list_root(MediaRoot(url=path)).files)
     write_manifest(table, f"{path}.clips")
     assert report.duplicates == ()
     values = {"out": f"{path}.data", "clips_per_shard": 2, **changes}
@@ -212,7 +213,7 @@ def test_annotations_may_be_in_another_file(tmp_path, audio):
     pq.write_table(table.select(["id", "audio"]), path)
     (tmp_path / "labels.csv").write_text("clip id,split,label\na,train,x|y\nz,val,y\nd,val,\n")
     clips, report = build_manifest(
-        from_csv(str(tmp_path / "labels.csv"), videos=path), files=MediaRoot(url=path).listing().files
+        from_csv(str(tmp_path / "labels.csv"), videos=path), files=list_root(MediaRoot(url=path)).files
     )
     assert (clips["clip_id"].to_pylist(), report.missing) == (["a", "d"], ("z",))
     assert clips["label.label"].to_pylist() == [[0, 1], None]
@@ -233,7 +234,7 @@ def test_columns_that_may_be_features_are_counted_and_not_listed(tmp_path):
 def test_a_directory_of_parts_is_no_table(tmp_path):
     (tmp_path / "x.parquet").mkdir()
     with pytest.raises(ValueError, match="is a directory; give one file"):
-        MediaRoot(url=str(tmp_path / "x.parquet")).listing()
+        list_root(MediaRoot(url=str(tmp_path / "x.parquet")))
 
 
 def test_typed_labels_read_like_text(tmp_path):

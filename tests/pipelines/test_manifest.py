@@ -5,6 +5,7 @@ import pytest
 from gblend.pipelines.annotations import from_csv, from_folder, parse_table
 from gblend.pipelines.build_manifest import build_manifest
 from gblend.pipelines.manifest import read_manifest, write_manifest
+from gblend.pipelines.media.listing import list_root
 from gblend.pipelines.media.root import MediaRoot
 
 
@@ -168,7 +169,7 @@ def test_a_manifest_cannot_replace_a_directory(tmp_path):
 def test_a_written_manifest_passes_the_check_of_preprocess(tmp_path):
     (tmp_path / "v" / "dog").mkdir(parents=True)
     (tmp_path / "v" / "dog" / "-a b.mp4").write_bytes(b"")
-    files = MediaRoot(url=str(tmp_path / "v")).listing().files
+    files = list_root(MediaRoot(url=str(tmp_path / "v"))).files
     table, _ = build_manifest(from_folder(files), files=files)
     out = tmp_path / "made" / "clips.parquet"
     write_manifest(table, str(out))

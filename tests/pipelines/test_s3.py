@@ -14,6 +14,7 @@ from gblend.pipelines.build_manifest import build_manifest
 from gblend.pipelines.dataset import preprocess
 from gblend.pipelines.decoding import subprocess_pipe
 from gblend.pipelines.manifest import read_manifest, write_manifest
+from gblend.pipelines.media.listing import list_root
 from gblend.pipelines.media.root import MediaRoot
 from gblend.pipelines.settings import PreprocessConfig
 from gblend.pipelines.shards.write_shard import write_shard
@@ -207,7 +208,7 @@ def test_a_bucket_that_does_not_exist_is_said_and_not_made(s3_client, videos, ro
 def test_a_tree_on_s3_becomes_a_manifest_on_s3(s3_client, s3_bucket):
     for name in ("dog/a.mp4", "dog/b.mp4", "cat/c#1.mp4", "cat/notes.txt"):
         put(s3_client, s3_bucket, name, b"1")
-    files = MediaRoot(url=f"s3://{s3_bucket}").listing().files
+    files = list_root(MediaRoot(url=f"s3://{s3_bucket}")).files
     assert files.to_pylist() == ["cat/c#1.mp4", "cat/notes.txt", "dog/a.mp4", "dog/b.mp4"]
     table, _ = build_manifest(from_folder(files), files=files)
     write_manifest(table, f"s3://{s3_bucket}/out/clips.parquet")

@@ -52,7 +52,10 @@ def read_events(
     """
     files, events = {path: path.rpartition("/")[2]}, EventList()
     if is_directory(path):
-        listing = MediaRoot(url=path, follow_links=True).listing()
+        # Imported here, because the listing imports this package.
+        from gblend.pipelines.media.listing import list_root
+
+        listing = list_root(MediaRoot(url=path, follow_links=True))
         events.notes.extend(listing.notes)
         names = listing.files.filter(are_media(listing.files, EXTENSIONS)).to_pylist()
         files = {f"{path.rstrip('/')}/{name}": name for name in names}

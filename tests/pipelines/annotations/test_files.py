@@ -15,6 +15,7 @@ from gblend.pipelines.build_manifest import build_manifest
 from gblend.pipelines.decoding.media_file import SAFE_OPTIONS
 from gblend.pipelines.manifest import repeated_rows
 from gblend.pipelines.manifest_report import report_path, write_report
+from gblend.pipelines.media.listing import list_root
 from gblend.pipelines.media.root import MediaRoot
 from gblend.pipelines.sources import crema_d, meld, ravdess
 from gblend.schemas.tables import make_clip_id, pc
@@ -49,10 +50,10 @@ def test_local_and_remote_roots_are_listed_alike(tmp_path):
         (tmp_path / name).write_bytes(b"")
         memory.pipe_file(f"/listed/{name}", b"")
     (tmp_path / "loop").symlink_to(tmp_path)
-    listing = MediaRoot(url=str(tmp_path)).listing()
+    listing = list_root(MediaRoot(url=str(tmp_path)))
     assert listing.files.to_pylist() == sorted(names)
     assert listing.notes == ("1 links to folders are not followed without --follow-links: loop",)
-    assert MediaRoot(url="memory://listed").listing().files.to_pylist() == sorted(names)
+    assert list_root(MediaRoot(url="memory://listed")).files.to_pylist() == sorted(names)
 
 
 def test_files_whose_names_are_not_utf8_are_left_out_with_a_hint(tmp_path):
@@ -62,7 +63,7 @@ def test_files_whose_names_are_not_utf8_are_left_out_with_a_hint(tmp_path):
             pass
     except OSError:
         pytest.skip("this file system has UTF-8 names only")
-    listing = MediaRoot(url=str(tmp_path)).listing()
+    listing = list_root(MediaRoot(url=str(tmp_path)))
     assert listing.files.to_pylist() == ["cafe.mp4"]
     (note,) = listing.notes
     assert note.startswith("1 files are left out, because their names are not UTF-8: caf\ufffd.mp4; rename them")
@@ -71,7 +72,7 @@ def test_files_whose_names_are_not_utf8_are_left_out_with_a_hint(tmp_path):
 
 def test_a_missing_root_is_an_error(tmp_path):
     with pytest.raises(FileNotFoundError, match="there is no video root at"):
-        MediaRoot(url=str(tmp_path / "none")).listing()
+        list_root(MediaRoot(url=str(tmp_path / "none")))
 
 
 def test_the_lists_of_a_dataset_are_found_in_subfolders_and_none_may_be_missing(tmp_path):

@@ -1,5 +1,6 @@
 from gblend.pipelines.annotations import from_folder
 from gblend.pipelines.annotations.text_beside import MAX_BYTES, add_texts_beside, read_text_beside
+from gblend.pipelines.media.listing import list_root
 from gblend.pipelines.media.root import MediaRoot
 
 SUBTITLES = "1\n00:00:01,000 --> 00:00:02,000\n<i>hello</i>\n\n2\n00:00:03,000 --> 00:00:04,000\nyou\n"
@@ -22,7 +23,7 @@ def test_texts_and_subtitles_are_read_and_others_are_named(tmp_path):
         (root / "x" / name).write_bytes(data)
     (tmp_path / "outside.txt").write_text("secret")
     (root / "y" / "a.txt").symlink_to(tmp_path / "outside.txt")
-    files = MediaRoot(url=str(root)).listing().files
+    files = list_root(MediaRoot(url=str(root))).files
     made = add_texts_beside(from_folder(files), MediaRoot(url=str(root)), files=files)
     found = dict(zip(made.table["name"].to_pylist(), made.table["own.text"].to_pylist(), strict=True))
     assert {name: text for name, text in found.items() if text} == {

@@ -14,6 +14,7 @@ from gblend.pipelines.decoding.errors import (
     UnavailableError,
     UnreadableError,
 )
+from gblend.pipelines.media.listing import list_root
 from gblend.pipelines.media.local_files import resolve
 from gblend.pipelines.media.root import MediaRoot
 from gblend.storage.scratch import process_scratch
@@ -95,7 +96,7 @@ def test_any_name_of_an_object_is_fetched_as_it_is(s3_client, s3_bucket, name):
     with MediaRoot(url=f"s3://{s3_bucket}/videos").entry(name).on_disk() as path, open(path, "rb") as file:
         assert file.read() == b"media of " + name.encode()
     assert not os.path.exists(path)
-    assert MediaRoot(url=f"s3://{s3_bucket}/videos").listing().files.to_pylist() == [name]
+    assert list_root(MediaRoot(url=f"s3://{s3_bucket}/videos")).files.to_pylist() == [name]
 
 
 def test_a_download_is_one_look_and_one_request_into_the_scratch_directory(s3_server, s3_client, s3_bucket):
