@@ -19,7 +19,7 @@ import logging
 import math
 import os
 import threading
-from collections.abc import Generator, Iterable, Iterator, Mapping, Sequence
+from collections.abc import Collection, Generator, Iterable, Iterator, Mapping, Sequence
 from contextlib import contextmanager
 from functools import cache
 from typing import Any, Literal, cast
@@ -35,6 +35,7 @@ from gblend.pipelines.media.digests import Digest
 from gblend.pipelines.media.root import MediaRoot
 from gblend.pipelines.node_expectations import COPY
 from gblend.pipelines.row_attempts import Attempts
+from gblend.pipelines.row_turns import Turns
 from gblend.process.durations import LINE_EVERY_S
 from gblend.process.logs import PROGRESS
 from gblend.process.machine_limits import GPU_LABEL, can_add_nodes, read_node_limits, within_cpu_limit
@@ -71,9 +72,18 @@ class DeadlyRowError(JobError):
 
 def count_attempts() -> Any:
     """Start an actor with `Attempts`, for `attempt_row`. If it is killed, it starts again and counts from 0."""
+    return _start_beside_driver(Attempts)
+
+
+def take_turns() -> Any:
+    """Start an actor with `Turns`."""
+    return _start_beside_driver(Turns, max_concurrency=10**6)  # Waiting tasks must never keep the driver's call out.
+
+
+def _start_beside_driver(kind: type, **options: Any) -> Any:
     here = NodeAffinitySchedulingStrategy(ray.get_runtime_context().get_node_id(), soft=False)
-    actor = ray.remote(Attempts).options(num_cpus=0, max_restarts=-1, max_task_retries=-1, scheduling_strategy=here)
-    return actor.remote()
+    actor: Any = ray.remote(kind)
+    return actor.options(num_cpus=0, max_restarts=-1, max_task_retries=-1, scheduling_strategy=here, **options).remote()
 
 
 @contextmanager
@@ -224,12 +234,16 @@ def make_rows(
 
 
 def take_results(
-    dataset: ray.data.Dataset, *, steps: Sequence[tuple[Literal["CPU", "GPU"], Any]] = ()
+    dataset: ray.data.Dataset,
+    *,
+    steps: Sequence[tuple[Literal["CPU", "GPU"], Any]] = (),
+    gpu_type: Collection[str] = (),
 ) -> Generator[dict[str, Any], None, None]:
     """Run the steps of a Ray dataset and yield each finished row.
 
     Closing the generator ends the tasks. ``steps`` has the resource and the `count_attempts` of each step. The log says
-    for which resource the job waits. A node that fails its check is an `InputError`.
+    for which resource the job waits. ``gpu_type`` has the resource of the type of GPU, if the steps ask for one. A node
+    that fails its check is an `InputError`.
     """
     for resource, _ in steps:
         if resource in own_reservation().amounts and _for_workers(resource) < 1 and not can_add_nodes():
@@ -239,7 +253,7 @@ def take_results(
             )
     batches: Any = iter(dataset.iter_batches(batch_size=None, batch_format="pyarrow", prefetch_batches=0))
     done = threading.Event()
-    threading.Thread(target=_report_waits, args=(steps, done), daemon=True).start()
+    threading.Thread(target=_report_waits, args=(steps, done, gpu_type), daemon=True).start()
     try:
         for table in batches:
             for row in table.to_pylist():
@@ -253,15 +267,17 @@ def take_results(
         batches.close()
 
 
-def _report_waits(steps: Sequence[tuple[str, Any]], done: threading.Event) -> None:
+def _report_waits(steps: Sequence[tuple[str, Any]], done: threading.Event, gpu_type: Collection[str] = ()) -> None:
     """Log now and then which resource a step waits for, because Ray waits for ever, and without a message."""
     wait_s = FIRST_LINE_S if _for_workers("CPU") else 0.0
     while not done.wait(wait_s):
         wait_s = LINE_EVERY_S
         for resource, attempts in steps:
             total, free = _for_workers(resource), ray.available_resources().get(resource, 0)
-            if not total:
-                remedy = "nodes may be starting" if can_add_nodes() else "add a node with `ray start --address`"
+            remedy = "nodes may be starting" if can_add_nodes() else "add a node with `ray start --address`"
+            if resource == "GPU" and (lack := _lack_of_type(gpu_type)):
+                logger.warning(f"{lack}; check --accelerator-type, or {remedy}")
+            elif not total:
                 logger.warning(f"waiting for a {resource}: the cluster has none; {remedy}{own_reservation().remark}")
             elif ray.get(attempts.has_begun.remote()):
                 continue
@@ -271,3 +287,14 @@ def _report_waits(steps: Sequence[tuple[str, Any]], done: threading.Event) -> No
                     f"are free){own_reservation().remark}"
                 )
             break
+
+
+def _lack_of_type(gpu_type: Collection[str]) -> str | None:
+    """Name the awaited type of GPU and the present ones, if no node has it. Ray's resources are ``PREFIX:TYPE``."""
+    resources = ray.cluster_resources()
+    for awaited in gpu_type:
+        if awaited not in resources:
+            prefix, _, name = awaited.partition(":")
+            present = sorted(each.partition(":")[2] for each in resources if each.startswith(f"{prefix}:"))
+            return f"waiting for a GPU of type {name}: the cluster has {', '.join(present) or 'none with a type'}"
+    return None

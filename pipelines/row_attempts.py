@@ -20,6 +20,10 @@ class Attempts:
         self._owners[name] += [owner] if owner else []
         return self._begun[name], [each for each in self._owners[name] if each != owner]
 
+    def count(self, name: str) -> int:
+        """Return the number of attempts at a row so far."""
+        return self._begun[name]
+
     def has_begun(self) -> bool:
         """Whether any row has got a worker."""
         return bool(self._owners)

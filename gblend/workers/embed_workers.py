@@ -86,6 +86,8 @@ def spread_rows(
     the cluster has some, or can add some; with ``accelerator_type``, it must have such GPUs. Each node must meet the
     ``expectations``, besides those of every job.
     """
+    if not rows:
+        return
     is_required = device == "cuda" or accelerator_type is not None
     gpus = find_gpu_places({"GPU": 1.0, "CPU": 1.0}, accelerator_type, most=len(rows), is_required=is_required)
     on_gpus, places, most = device != "cpu" and gpus.most > 0, gpus.now, gpus.most
@@ -103,7 +105,7 @@ def spread_rows(
         resources=gpus.of_type,
         label_selector=selector,
     )
-    yield from take_results(results, steps=[("GPU" if on_gpus else "CPU", attempts)])
+    yield from take_results(results, steps=[("GPU" if on_gpus else "CPU", attempts)], gpu_type=gpus.of_type)
 
 
 Embedder = ShardEmbedder | ShardTranscriber

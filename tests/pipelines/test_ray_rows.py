@@ -3,6 +3,7 @@
 import json
 import os
 import signal
+import threading
 import time
 
 import pytest
@@ -23,7 +24,9 @@ from gblend.pipelines.ray_rows import (
     make_rows,
     require_same_media,
     take_results,
+    take_turns,
 )
+from gblend.process.logs import handle_log
 from tests.support.paths import ROOT
 
 SHARDS = 940
@@ -138,6 +141,50 @@ def test_a_row_that_always_kills_its_worker_ends_with_a_problem(ray_session, tmp
     results = list(take_results(make_rows([{"name": "train/00007"}]).map(die)))
     assert results == [{"problem": "its worker died 4 times, mostly for lack of memory"}]
     assert len(list(tmp_path.iterdir())) == 4
+
+
+@pytest.mark.slow
+def test_rows_wait_for_their_turn_while_the_next_step_has_no_actor(ray_session, tmp_path):
+    turns, gate = take_turns(), tmp_path / "open"
+
+    def first(row):
+        (tmp_path / str(row["at"])).touch()
+        ray.get(turns.wait.remote(row["at"]))
+        return {**row, "is_early": not gate.exists()}
+
+    class Late:
+        def __init__(self):
+            while not (tmp_path / "4").exists():  # Two CPUs allow four rows.
+                time.sleep(0.1)
+            time.sleep(1)
+            gate.touch()
+
+        def __call__(self, row):
+            return row
+
+    rows = make_rows([{"at": at} for at in range(12)], limits_memory=True).map(first)
+    results = []
+    for row in take_results(rows.map(Late, compute=ray_rows.actor_pool(1, most=1), num_cpus=0)):
+        results.append(row)
+        turns.set_finished.remote(len(results))
+    assert len(results) == 12
+    assert {row["at"] for row in results if row["is_early"]} <= {0, 1, 2, 3}
+
+
+def test_a_wait_for_a_type_of_gpu_that_is_not_there_names_the_types(monkeypatch):
+    resources = {"CPU": 8.0, "GPU": 8.0, "accelerator_type:T4": 1.0, "accelerator_type:A10G": 1.0}
+    monkeypatch.setattr(ray_rows.ray, "cluster_resources", lambda: resources)
+    monkeypatch.setattr(ray_rows.ray, "available_resources", lambda: resources)
+    monkeypatch.setattr(ray_rows, "_for_workers", resources.get)
+    monkeypatch.setattr(ray_rows, "can_add_nodes", lambda: True)
+    monkeypatch.setattr(ray_rows, "FIRST_LINE_S", 0.0)
+    done, lines = threading.Event(), []
+    with handle_log(lambda record: (lines.append(record.getMessage()), done.set())):
+        ray_rows._report_waits([("GPU", None)], done, ["accelerator_type:A10"])
+    assert lines == [
+        "waiting for a GPU of type A10: the cluster has A10G, T4; check --accelerator-type, or nodes may be starting"
+    ]
+    assert ray_rows._lack_of_type(["accelerator_type:A10G"]) is None
 
 
 def test_media_that_change_for_all_nodes_during_a_job_are_no_fault_of_one(ray_session, tmp_path):

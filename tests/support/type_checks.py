@@ -14,7 +14,7 @@ from jaxtyping import install_import_hook
 
 from tests.support.paths import ROOT
 
-ACTORS = ("gblend.workers", "gblend.pipelines.ray_rows", "gblend.pipelines.row_attempts")
+ACTORS = ("gblend.workers", "gblend.pipelines.ray_rows", "gblend.pipelines.row_attempts", "gblend.pipelines.row_turns")
 """Modules with Ray actors. To beartype, a class is decorated as a whole, which Ray cannot handle."""
 
 BEARTYPE = BeartypeConf(
