@@ -22,14 +22,19 @@ logger = logging.getLogger(__name__)
 Model = TypeVar("Model", ClipEncoder, SpeechRecogniser)
 
 
-def load_stored_encoder(source: EmbeddingSource, features: FeatureSpec, *, modality: str, device: str) -> ClipEncoder:
-    """Load the encoder that made a modality. If it read a transcript, the speech recognizer comes first."""
+def load_stored_encoder(
+    source: EmbeddingSource, features: FeatureSpec, *, modality: str, device: str, threads: int = 1
+) -> ClipEncoder:
+    """Load the encoder that made a modality. If it read a transcript, the speech recognizer comes first.
+
+    ``threads`` decode and scale frames while it computes.
+    """
 
     def load(name: str) -> ClipEncoder:
         if source.column:
             return load_clip_text_encoder(name, device=device, stored=source.checksums)
         return load_clip_encoder(
-            name, source.features_read(features), device=device, fps=source.fps, options=source.options
+            name, source.features_read(features), device=device, fps=source.fps, options=source.options, threads=threads
         )
 
     encoder, is_same = _load_revision(load, source.encoder, source.revision, source.checksums)

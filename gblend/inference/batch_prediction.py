@@ -23,7 +23,7 @@ from gblend.data.stored_clip import StoredClip
 from gblend.inference.batch_runner import BatchOutputs
 from gblend.inference.clip_prediction import as_dataset, combine_predictions, predict_windows, probabilities_of
 from gblend.inference.clip_windows import ClipWindows, embed_files, embed_windows
-from gblend.inference.computing import computing
+from gblend.inference.computing import clearing_frames, computing
 from gblend.inference.file_decoding import FileDecoder
 from gblend.inference.file_prediction import describe_prediction, predict_alone
 from gblend.inference.file_reading import DecodedSource, read_on_all_cores
@@ -80,7 +80,7 @@ def _attempt(work: Callable[[], Prediction]) -> Outcome:
     try:
         return work()
     except Exception as error:  # Custom code and devices raise anything. A clip that is the cause raises it again.
-        return error.with_traceback(None)  # Its frames would keep the memory of the GPU.
+        return error.with_traceback(None)
 
 
 def _with_windows(
@@ -99,11 +99,11 @@ def _with_windows(
         return file, None if windows is None else _attempt(partial(predict, file, windows, numbers))
 
     for file in files:
-        if file.media is None:
-            waiting.append((file, None, range(0)))
-        else:
-            windows = embed_windows(file.media, trained, {}, views=views, text=None)
-            waiting.append((file, windows, stream.add(windows.clips[0])))
+        try:
+            windows = None if file.media is None else embed_windows(file.media, trained, {}, views=views, text=None)
+        except Exception:  # The clip is predicted alone, where this is raised again and costs only its row.
+            windows = None
+        waiting.append((file, windows, range(0) if windows is None else stream.add(windows.clips[0])))
         # Failed files fill no batch, and any number of them may follow a clip that waits for a full one.
         while waiting and (stream.is_done(waiting[0][2]) or len(waiting) > stream.most_windows):
             yield take_first()
@@ -196,7 +196,8 @@ def _with_embeddings(
         if media:
             model.encoders()  # An encoder that cannot be loaded is no fault of a clip.
         try:
-            outcomes = deque[Outcome](_embed_and_predict(media, model, views) if media else ())
+            with clearing_frames():
+                outcomes = deque[Outcome](_embed_and_predict(media, model, views) if media else ())
         except Exception as error:  # As in `_attempt`.
             outcomes = deque[Outcome]([error.with_traceback(None)] * len(media))
         for file in group:

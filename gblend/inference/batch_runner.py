@@ -18,7 +18,7 @@ from gblend.data.choose_window import CENTRAL
 from gblend.data.stored_clip_dataset import StoredClipDataset
 from gblend.data.stream_loader import StreamLoader
 from gblend.inference.clip_prediction import as_dataset
-from gblend.inference.computing import computing
+from gblend.inference.computing import clearing_frames, computing
 from gblend.runs.trained_network import TrainedNetwork
 from gblend.training.measure import MEASURE_BATCH, fitting_gpu, measure_batch
 
@@ -73,7 +73,12 @@ class BatchRunner:
         return outputs
 
     def _compute(self, loading: Future[Batch]) -> BatchOutputs:
-        batch, trained = loading.result(), self._trained
+        batch = loading.result()
+        with clearing_frames():  # The next batch starts before anybody reads this one's exception.
+            return self._measure(batch)
+
+    def _measure(self, batch: Batch) -> BatchOutputs:
+        trained = self._trained
         with computing(), torch.cuda.device_of(self._parameter):
             pieces = [
                 measure_batch(trained.model, piece, **trained.measuring_options)

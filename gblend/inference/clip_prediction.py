@@ -83,13 +83,13 @@ def _computed_from(name: str, trained: TrainedNetwork) -> str:
     return name if source is None else source.reads
 
 
-def load_encoders(trained: TrainedNetwork, *, device: str) -> dict[str, ClipEncoder]:
+def load_encoders(trained: TrainedNetwork, *, device: str, threads: int = 1) -> dict[str, ClipEncoder]:
     """Load the encoders that made the modalities of a model, by modality. Their weights must be the same as then."""
     sources, features = trained.inputs.encoders, trained.inputs.features
     encoders = {}
     for name in (name for name in trained.model.modalities if name in sources):
         try:
-            encoders[name] = load_stored_encoder(sources[name], features, modality=name, device=device)
+            encoders[name] = load_stored_encoder(sources[name], features, modality=name, device=device, threads=threads)
         except FileNotFoundError as error:
             raise InputError(
                 f"the encoder {sources[name].encoder} lacks a file ({error}); copy it here, too"

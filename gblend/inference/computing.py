@@ -5,9 +5,12 @@ that read inner layers, tokenizers, custom code, and the global settings that li
 """
 
 import os
+import sys
 import threading
+import traceback
 from collections.abc import Iterator
 from contextlib import contextmanager
+from typing import Any
 
 import torch
 
@@ -25,6 +28,25 @@ def computing() -> Iterator[None]:
     """
     with _lock, compute_threads(torch_threads=_count_threads()):
         yield
+
+
+@contextmanager
+def clearing_frames() -> Iterator[None]:
+    """Clear the variables of the functions that an exception has left, also for its causes.
+
+    Otherwise an exception that is kept would keep their tensors, and so the memory of the GPU.
+    """
+    seen = {id(None), id(sys.exc_info()[1])}  # An exception that the caller is handling stays as it is.
+    try:
+        yield
+    except Exception as error:
+        chain: list[Any] = [error]
+        while chain:
+            if id(each := chain.pop()) not in seen:
+                seen.add(id(each))
+                traceback.clear_frames(each.__traceback__)
+                chain += [each.__cause__, each.__context__]
+        raise
 
 
 def has_spare_core() -> bool:

@@ -12,6 +12,7 @@ from gblend.inference.clip_windows import DecodedWindows
 from gblend.inference.feature_prediction import FeatureClip
 from gblend.inference.file_decoding import DecodedFile, FileDecoder
 from gblend.inference.sources import Source
+from gblend.pipelines.annotations.files import UNSEEKABLE_EXTENSIONS
 from gblend.pipelines.annotations.text_beside import read_text_beside
 from gblend.pipelines.decoding.clip_types import ClipFailure, DecodeLimits, EncodedClip
 from gblend.pipelines.decoding.decoder_pool import DecoderPool
@@ -79,6 +80,11 @@ def _read_all(sources: Sequence[Source], reader: FileDecoder, decoders: DecoderP
         return [*read_file(sources, reader, decoder)]
 
 
+def _read_segments(segments: Sequence[Source], reader: FileDecoder, decoders: DecoderPool) -> Iterator[DecodedSource]:
+    with decoders.borrow(wait=False) as decoder:
+        yield from read_file(segments, reader, decoder)
+
+
 def read_one_by_one(
     sources: Iterable[Source], reader: FileDecoder, decoders: DecoderPool, *, looks_ahead: bool, only_remote: bool
 ) -> Iterator[DecodedSource]:
@@ -93,15 +99,11 @@ def read_one_by_one(
         while len(waiting) > leaving:
             yield from waiting.popleft().result()
 
-    def read_segments(segments: Sequence[Source]) -> Iterator[DecodedSource]:
-        with decoders.borrow(wait=False) as decoder:
-            yield from read_file(segments, reader, decoder)
-
     with ThreadPoolExecutor(max_workers=1) as pool:
         for clips in by_file(sources) if looks_ahead else ([source] for source in sources):
             if len(clips) > 1:
                 yield from finished(leaving=0)
-                yield from read_ahead(read_segments(clips))
+                yield from read_ahead(_read_segments(clips, reader, decoders))
             else:
                 waiting.append(pool.submit(_read_all, clips, reader, decoders))
                 is_ahead = looks_ahead and (not only_remote or "://" in clips[0].entry.root.url)
@@ -118,7 +120,12 @@ def read_on_all_cores(
         for clips in by_file(sources):
             # The passes over a remote file share its download, which is kept until the last one has ended.
             with keep_download(clips[0].entry):
-                for of_pass in _passes(clips):
+                for of_pass in divide_into_passes(clips):
+                    if len(of_pass) > PASS_SEGMENTS:  # So many clips must not wait in memory.
+                        while waiting:
+                            yield from waiting.popleft().result()
+                        yield from read_ahead(_read_segments(of_pass, reader, decoders))
+                        continue
                     kept = ExitStack()
                     kept.enter_context(keep_download(clips[0].entry))
                     waiting.append(pool.submit(_read_all, of_pass, reader, decoders))
@@ -131,8 +138,11 @@ def read_on_all_cores(
         pool.shutdown(cancel_futures=True)
 
 
-def _passes(segments: Sequence[Source]) -> Iterator[list[Source]]:
-    """Divide the segments of a file among decoders."""
+def divide_into_passes(segments: Sequence[Source]) -> Iterator[list[Source]]:
+    """Divide the segments of a file among decoders, unless each of these would have to begin at its start."""
+    if segments[0].entry.uri.lower().endswith(UNSEEKABLE_EXTENSIONS):
+        yield [*segments]
+        return
     of_pass, length_s = list[Source](), 0.0
     for segment in segments:
         of_pass.append(segment)

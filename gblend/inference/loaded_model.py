@@ -65,7 +65,8 @@ class LoadedModel:
             started = pool.submit(self.decoders.start if start_decoder else lambda: None)
             with computing():
                 if self._encoders is None:
-                    self._encoders = load_encoders(self.on_device(), device=self.device)
+                    threads = self.loaders if self.device == "cuda" else 1  # They take the cores of the loaders.
+                    self._encoders = load_encoders(self.on_device(), device=self.device, threads=threads)
             started.result()
         return self._encoders
 

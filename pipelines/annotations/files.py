@@ -66,6 +66,11 @@ AUDIO_EXTENSIONS = tuple(" ".join(AUDIO_EXTENSIONS_BY_FORMAT.values()).split())
 MEDIA_EXTENSIONS = frozenset(VIDEO_EXTENSIONS + AUDIO_EXTENSIONS)
 """Extensions of media files, in lower case."""
 
+UNSEEKABLE_EXTENSIONS = tuple(
+    extension for name in ("mpegts", "mpeg", "mpegvideo") for extension in VIDEO_EXTENSIONS_BY_FORMAT[name].split()
+)
+"""Extensions of the formats without an index, which are always decoded from their start."""
+
 IMAGES_AND_GIF = (*IMAGE_EXTENSIONS, ".gif")
 """A GIF is an image or a video."""
 

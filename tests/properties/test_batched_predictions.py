@@ -14,6 +14,9 @@ import torch
 from hypothesis import example, given, strategies as st
 
 import gblend as gb
+from gblend.embedding import clip_encoder
+from gblend.inference.loaded_model import LoadedModel
+from gblend.runs.trained_network import load_trained
 from tests.support.cases import examples
 from tests.support.labelled_videos import FPS, HEIGHT_PX, VIDEOS, WIDTH_PX, narrow_recipe, write_dataset
 from tests.support.media import steady, tone, write_media
@@ -88,6 +91,17 @@ def test_every_head_predicts_a_clip_as_it_does_alone(runs, root, name, clips, vi
         assert {**vars(found), "outputs": [*found.outputs]} == {**vars(expected), "outputs": [*expected.outputs]}
         for head, probabilities in expected.outputs.items():
             np.testing.assert_allclose(found.outputs[head], probabilities, rtol=0, atol=TOLERANCE, err_msg=head)
+
+
+def test_encoders_on_a_gpu_get_a_thread_for_each_loader(runs, monkeypatch):
+    embed_clips, threads = clip_encoder.embed_clips, []
+    monkeypatch.setattr(
+        clip_encoder, "embed_clips", lambda *a, **k: threads.append(k["threads"]) or embed_clips(*a, **k)
+    )
+    trained = load_trained(runs["embeddings"].path)
+    for device in ("cuda", "cpu"):
+        assert not [*LoadedModel(trained, device=device, loaders=3).encoders()["look"].encode([])]
+    assert threads == [3, 1]
 
 
 @examples(4)

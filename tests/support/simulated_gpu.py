@@ -29,7 +29,9 @@ def simulate_gpu(patch: pytest.MonkeyPatch) -> None:
         load_encoders = loaded_model.load_encoders
         patch.setattr(torch.cuda, "is_available", lambda: True)
         patch.setattr(TrainedNetwork, "to", lambda self, device: None)
-        patch.setattr(loaded_model, "load_encoders", lambda trained, device: load_encoders(trained, device="cpu"))
+        patch.setattr(
+            loaded_model, "load_encoders", lambda run, device, **more: load_encoders(run, device="cpu", **more)
+        )
 
 
 class Picky(torch.nn.Module):

@@ -3,15 +3,18 @@
 import json
 import multiprocessing
 import threading
+import weakref
 from dataclasses import replace
 from pathlib import Path
 
 import numpy as np
+import pyarrow as pa
 import pytest
+import torch
 
 import gblend as gb
 from gblend.data.choose_window import Views
-from gblend.inference import file_reading
+from gblend.inference import batch_prediction, file_reading
 from gblend.inference.batch_prediction import predict_on_gpu
 from gblend.inference.file_prediction import LIMITS, decode_job
 from gblend.inference.loaded_model import LoadedModel
@@ -19,7 +22,8 @@ from gblend.inference.sources import find_sources
 from gblend.jobs.cli import main
 from gblend.pipelines.media.root import MediaRoot
 from gblend.runs.trained_network import load_trained
-from tests.support.labelled_videos import VIDEOS
+from tests.support.labelled_videos import FPS, VIDEOS
+from tests.support.media import steady, write_media
 from tests.support.simulated_gpu import Picky, picky_run, simulate_gpu
 
 pytestmark = [pytest.mark.slow, pytest.mark.in_process]
@@ -83,7 +87,52 @@ def test_the_segments_of_a_long_video_go_to_several_decoders(files):
     (whole,), _ = find_sources(files[:1], MediaRoot())
     for length_s, sizes in ((10.0, [3] * 13 + [1]), (0.5, [16, 16, 8])):
         segments = [replace(whole, start_s=at * length_s, end_s=(at + 1) * length_s) for at in range(40)]
-        assert [*map(len, file_reading._passes(segments))] == sizes
+        assert [*map(len, file_reading.divide_into_passes(segments))] == sizes
+
+
+def test_a_video_that_cannot_be_seeked_is_decoded_once(run, files, tmp_path, monkeypatch):
+    video, read_file, passes = tmp_path / "long.ts", file_reading.read_file, []
+    write_media(video, pts_s=steady(5, FPS), video_codec="libx264")
+    starts_s = [0.0, *(at / 5 for at in range(20))]
+    clips = pa.table({"path": [str(files[0]), *[str(video)] * 20], "start": starts_s, "end": [s + 1 for s in starts_s]})
+    monkeypatch.setattr(file_reading, "read_file", lambda of, *more: passes.append(len(of)) or read_file(of, *more))
+    assert [each.start_s for each in run.iter_predictions(clips, views=1, device="cuda")] == starts_s
+    assert passes == [1, 20]
+
+
+def test_batches_that_ran_out_of_memory_free_it_for_their_clips(run, files, monkeypatch):
+    forward, activations = Picky.forward, weakref.WeakSet()
+
+    def allocate(x):
+        activations.add(activation := x + 1)
+        if len(x) > 8 or len(activations) > 1:
+            raise torch.OutOfMemoryError
+        return activation
+
+    def forward_in_little_memory(self, x):
+        try:
+            allocate(x)
+        except torch.OutOfMemoryError as error:
+            raise RuntimeError("the encoder has failed") from error
+        return forward(self, x)
+
+    monkeypatch.setattr(Picky, "forward", forward_in_little_memory)
+    assert [each.error for each in run.predict(files[:6], views=8, device="cuda")] == [None] * 6
+
+
+def test_a_clip_that_cannot_be_made_into_windows_costs_only_its_row(run, files, tmp_path, monkeypatch):
+    embed_windows, bad = batch_prediction.embed_windows, []
+
+    def refuse_the_first(decoded, *arguments, **options):
+        bad.append(decoded)
+        if decoded is bad[0]:
+            raise ValueError("damaged")
+        return embed_windows(decoded, *arguments, **options)
+
+    for module in ("batch_prediction", "file_prediction"):
+        monkeypatch.setattr(f"gblend.inference.{module}.embed_windows", refuse_the_first)
+    rows = run.write_predictions(files[:3], out=tmp_path / "out", views=1, device="cuda").to_arrow()
+    assert rows["error"].drop_null().to_pylist() == ["ValueError: damaged"]
 
 
 def test_a_killed_loader_changes_no_prediction_and_closing_ends_the_others(run, files, lines):
