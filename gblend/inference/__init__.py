@@ -11,6 +11,7 @@ feature_prediction.py predictions for arrays and tables of features
 prediction.py         the result; prediction_files.py has it as Arrow, CSV and text
 prediction_parts.py   many clips to Parquet files, also on a cluster
 cluster_prediction.py the two steps of Ray Data for GPUs: tasks decode, and actors predict
+decoding_tasks.py     which clips each of those tasks decodes
 prediction_directory.py those files; stored_predictions.py finds the rows in them that still hold, by clip_keys.py
 example_clip.py       a clip that shows whether a model works at all
 clip_classifier.py    the model with its preprocessing, as a ``torch.nn.Module``; onnx_export.py writes it

@@ -1,20 +1,22 @@
 """Predict on the GPUs of a cluster with Ray Data, while all its CPUs decode.
 
-    some clips of a part -> [tasks on CPUs: packets and log-mel] -> [an actor on each GPU: rows] -> the driver
+    some clips -> [tasks on CPUs: packets and log-mel] -> [an actor on each GPU: rows] -> the driver
 
 Packets of H.264 are a sixtieth of their windows, so loader processes beside each GPU cut those. Ray Data pauses the
-tasks while too many packets wait in its object store, and repeats what a lost node held. The driver gets the rows, of
-which it writes each part as soon as that is complete. So a node that Ray has given up can write nothing.
+tasks while too many packets wait in its object store, and repeats what a lost node held. While no actor runs, the tasks
+wait for their turn (`gblend.pipelines.row_turns`). The driver gets the rows, of which it writes each part as soon as
+that is complete. So a node that Ray has given up can write nothing.
 
-The tasks also use the free cores of the GPU nodes, whatever their labels: a cluster may have no others.
+The tasks also use the free cores of the GPU nodes, except where an autoscaler would start such nodes for them.
 """
 
 import logging
 import math
 import pickle
+import threading
 from collections import defaultdict
-from collections.abc import Generator, Iterable, Iterator, Mapping, Sequence
-from contextlib import ExitStack, closing
+from collections.abc import Collection, Generator, Iterable, Iterator, Mapping, Sequence
+from contextlib import ExitStack, closing, contextmanager, nullcontext
 from queue import Empty, SimpleQueue
 from typing import Any
 
@@ -28,25 +30,30 @@ from gblend.data.choose_window import Views
 from gblend.errors import GblendError, JobError
 from gblend.inference.batch_prediction import predict_in_batches
 from gblend.inference.clip_keys import Clip, local_digests
+from gblend.inference.decoding_tasks import plan_tasks
 from gblend.inference.file_decoding import FileDecoder
 from gblend.inference.file_reading import by_file, read_file
 from gblend.inference.loaded_model import LoadedModel
 from gblend.inference.prediction_files import prediction_table
+from gblend.inference.sources import Source
 from gblend.pipelines.decoding.clip_types import ClipFailure, DecodeJob
 from gblend.pipelines.decoding.subprocess_client import shared_decoder
 from gblend.pipelines.node_expectations import expect_job, expect_media_store
 from gblend.pipelines.ray_rows import (
+    DeadlyRowError,
     attempt_row,
     concurrent_actors,
     count_attempts,
     count_cpus,
+    cpu_nodes_only,
     make_rows,
     require_same_media,
     take_results,
+    take_turns,
 )
 from gblend.pipelines.ray_writer import from_bytes, to_bytes
 from gblend.process.logs import handle_log
-from gblend.process.machine_limits import can_add_nodes, cpu_limit
+from gblend.process.machine_limits import can_add_nodes, cpu_limit, read_node_limits
 from gblend.process.node_check import checked_actor, checked_task, node_name
 from gblend.runs.trained_network import TrainedNetwork
 from gblend.workers.embed_workers import find_gpu_places
@@ -59,8 +66,8 @@ logger = logging.getLogger(__name__)
 
 Row = dict[str, Any]
 
-CLIPS_PER_TASK, BLOCK_BYTES = 32, 32 * 2**20
-"""Most clips of a task, and the size from which it sends those that it has decoded. Parts grow with the job."""
+BLOCK_BYTES = 32 * 2**20
+"""Size from which a task sends the clips that it has decoded."""
 
 CALLS_PER_ACTOR = 4
 """Blocks that an actor works on at a time, so that its loaders cut the next ones while the GPU computes."""
@@ -84,20 +91,23 @@ def predict_on_cluster(
 
     Closing the generator ends the workers.
     """
-    tasks = [task for at, clips in enumerate(parts) for task in _tasks_of(at, clips)]
+    clips = {row: clip for part in parts for row, clip in part.items()}
+    planned = plan_tasks([{row: clip.source for row, clip in part.items()} for part in parts])
+    tasks = [{"at": at, "clips": pickle.dumps({row: clips[row] for row in rows})} for at, rows in enumerate(planned)]
     gpus = find_gpu_places({"GPU": 1.0}, accelerator_type, most=len(tasks), is_required=True)
-    cpus = count_cpus(CLIP_S * sum(map(len, parts)))
+    cpus = count_cpus(CLIP_S * len(clips))
     reserved = cpus_of_actor(gpus.nodes, cpus=cpus)
     most_tasks = max(1, min(cpus - reserved * gpus.now, len(tasks)))
     entry, of_job = next(iter(parts[0].values())).source.entry, expect_job()
     for_tasks, for_actors = [*of_job, *expect_media_store(entry)], [*of_job, *expect_prediction(trained, None)]
-    decoding, predicting = count_attempts(), count_attempts()
+    decoding, predicting, turns = count_attempts(), count_attempts(), take_turns()
     reader, most_loaders = FileDecoder.of(trained, job, views), max(1, reserved) if cpu_limit() else MAX_LOADERS
     rows = make_rows(tasks, limits_memory=True)
     rows.context.target_max_block_size = 1  # Otherwise a task would collect its results until it ends.
     rows = rows.flat_map(
-        checked_task(decode_clips, reader=reader, attempts=decoding, expectations=for_tasks),
+        checked_task(decode_clips, reader=reader, attempts=decoding, turns=turns, expectations=for_tasks),
         compute=TaskPoolStrategy(size=most_tasks if can_add_nodes() or cpu_limit() else None),
+        label_selector=decoding_nodes(),
     ).flat_map(
         checked_actor(PredictClips, trained, job, views, predicting, most_loaders, expectations=for_actors),
         **concurrent_actors(gpus.now, most=gpus.most, calls=CALLS_PER_ACTOR),
@@ -105,8 +115,8 @@ def predict_on_cluster(
         num_cpus=reserved,
         resources=gpus.of_type,
     )
-    with closing(take_results(rows, steps=[("CPU", decoding), ("GPU", predicting)])) as results:
-        yield from _complete_parts(results, [*map(len, parts)])
+    with closing(take_results(rows, steps=[("CPU", decoding), ("GPU", predicting)], gpu_type=gpus.of_type)) as results:
+        yield from _complete_parts(_take_tables(results, turns), parts)
 
 
 def cpus_of_actor(gpu_nodes: Sequence[Resources], *, cpus: int) -> int:
@@ -126,14 +136,17 @@ def cpus_of_actor(gpu_nodes: Sequence[Resources], *, cpus: int) -> int:
     return max(0, int(min(share, fitting, MAX_LOADERS + 1)))
 
 
-def _tasks_of(part: int, clips: Mapping[int, Clip]) -> Iterator[Row]:
-    for rows in np.array_split([*clips], math.ceil(len(clips) / CLIPS_PER_TASK)):
-        yield {"part": part, "first": int(rows[0]), "clips": pickle.dumps({row: clips[row] for row in rows.tolist()})}
+def decoding_nodes() -> dict[str, str]:
+    """Return the labels that nodes must have to decode.
+
+    `count_cpus` keeps an autoscaler from starting GPU nodes for the tasks, but only if its limits are known.
+    """
+    return cpu_nodes_only() if can_add_nodes() and read_node_limits() is None else {}
 
 
-def _complete_parts(results: Iterable[Row], sizes: Sequence[int]) -> Iterator[tuple[int, pa.Table]]:
-    """Join the rows of each part in their order. A task that Ray has repeated may have sent some of them twice."""
-    pieces, unfinished, warned = defaultdict[int, list[pa.Table]](list), {*range(len(sizes))}, set[str]()
+def _take_tables(results: Iterable[Row], turns: Any) -> Iterator[pa.Table]:
+    """Yield the rows of each block, log its warnings, and let a task begin for each one that has ended."""
+    warned, finished = set[str](), 0
     for result in results:
         if result["error"]:
             raise JobError(f"clips could not be predicted: {result['error']}")
@@ -141,45 +154,67 @@ def _complete_parts(results: Iterable[Row], sizes: Sequence[int]) -> Iterator[tu
             if line not in warned:
                 warned.add(line)
                 logger.warning(line)
-        if (part := result["part"]) not in unfinished:
-            continue
-        pieces[part].append(from_bytes(result["rows"]))
-        table = pa.concat_tables(pieces[part])
-        _, firsts = np.unique(table["row"].to_numpy(), return_index=True)
-        if len(firsts) == sizes[part]:
-            unfinished.remove(part)
-            del pieces[part]
-            yield part, table.take(firsts)
+        if result["ends_task"]:
+            finished += 1
+            turns.set_finished.remote(finished)
+        yield from_bytes(result["rows"])
+
+
+def _complete_parts(tables: Iterable[pa.Table], parts: Sequence[Collection[int]]) -> Iterator[tuple[int, pa.Table]]:
+    """Join the rows of each part in their order. A task that Ray has repeated may have sent some of them twice."""
+    pieces, unfinished = defaultdict[int, list[pa.Table]](list), {*range(len(parts))}
+    part_of = {row: part for part, rows in enumerate(parts) for row in rows}
+    for block in tables:
+        of_rows = np.array([part_of[row] for row in block["row"].to_pylist()])
+        for part in sorted(unfinished.intersection(of_rows.tolist())):
+            pieces[part].append(block.filter(pa.array(of_rows == part)))
+            table = pa.concat_tables(pieces[part])
+            _, firsts = np.unique(table["row"].to_numpy(), return_index=True)
+            if len(firsts) == len(parts[part]):
+                unfinished.remove(part)
+                del pieces[part]
+                yield part, table.take(firsts)
     if unfinished:
         raise JobError(f"lost workers have cost clips of {len(unfinished)} parts; the same command continues")
+
+
+@contextmanager
+def attempt_files(attempts: Any, name: str, sources: Iterable[Source]) -> Iterator[None]:
+    """Work on some files as in `attempt_row`, and name them if they have killed too many workers."""
+    try:
+        with attempt_row(attempts, name):
+            yield
+    except DeadlyRowError as error:
+        files = ", ".join(dict.fromkeys(source.name for source in sources))
+        raise DeadlyRowError(f"{error}; the cause may be one of {files}") from error
+    # Ray also repeats finished work, if the node that holds its results is lost.
+    ray.get(attempts.forget.remote(name))
 
 
 def _problem(error: Exception) -> str:
     return str(error) if isinstance(error, ValueError | GblendError) else f"{type(error).__name__}: {error}"
 
 
-def decode_clips(row: Row, reader: FileDecoder, attempts: Any) -> Iterator[Row]:
+def decode_clips(row: Row, reader: FileDecoder, attempts: Any, turns: Any) -> Iterator[Row]:
     """Decode some clips in a Ray task, which has this name on Ray's dashboard. Yield them in blocks, or an error."""
     clips: dict[int, Clip] = pickle.loads(row["clips"])
-    media, name = local_digests(clips.values()), str(row["first"])
-    groups = by_file(clip.source for clip in clips.values())
-    files = (file for sources in groups for file in read_file(sources, reader, shared_decoder()))
+    media, sources = local_digests(clips.values()), [clip.source for clip in clips.values()]
+    files = (file for of_file in by_file(sources) for file in read_file(of_file, reader, shared_decoder()))
     block, size_bytes = list[bytes](), 0
     try:
+        ray.get(turns.wait.remote(row["at"]))
         require_same_media(attempts, media)
-        with attempt_row(attempts, name):
+        with attempt_files(attempts, str(row["at"]), sources):
             for count, (number, file) in enumerate(zip(clips, files, strict=True), start=1):
                 if isinstance(file.decoded, ClipFailure):  # The node may have lost a mount meanwhile.
                     require_same_media(attempts, local_digests([clips[number]]))
                 block.append(pickle.dumps((number, file)))
                 size_bytes += len(block[-1])
                 if size_bytes >= BLOCK_BYTES or count == len(clips):
-                    yield {"part": row["part"], "last": number, "files": pickle.dumps(block), "error": ""}
+                    yield {"ends_task": count == len(clips), "files": pickle.dumps(block), "error": ""}
                     block, size_bytes = [], 0
-        # Ray also repeats a finished task, if the node that holds its blocks is lost.
-        ray.get(attempts.forget.remote(name))
     except Exception as error:
-        yield {"part": row["part"], "last": -1, "files": b"", "error": _problem(error)}
+        yield {"ends_task": True, "files": b"", "error": _problem(error)}
 
 
 class PredictClips:
@@ -191,6 +226,7 @@ class PredictClips:
         loaders = max(1, min(most_loaders, int(node.get("CPU", 0.0) // gpus)))
         self.model = LoadedModel(trained, device="cuda", loaders=loaders, sharers=gpus)
         self.job, self.views, self.attempts = job, views, attempts
+        self._repeating = threading.Lock()
         self._warnings, self._relay = SimpleQueue[str](), ExitStack()
         self._relay.enter_context(
             handle_log(lambda record: self._warnings.put(record.getMessage()), level=logging.WARNING)
@@ -199,12 +235,15 @@ class PredictClips:
 
     def __call__(self, row: Row) -> Row:
         """Return the rows of a block's clips and the warnings since the last call, or an error."""
-        result = {"part": row["part"], "rows": b"", "warnings": "", "error": row["error"]}
+        result = {"ends_task": row["ends_task"], "rows": b"", "warnings": "", "error": row["error"]}
         if row["error"]:
             return result
         try:
             numbers, files = zip(*map(pickle.loads, pickle.loads(row["files"])), strict=True)
-            with attempt_row(self.attempts, str(row["last"])):
+            name, sources = str(numbers[-1]), [file.source for file in files]
+            # The blocks of a dead actor are repeated one at a time, so that only the cause uses up its attempts.
+            alone = self._repeating if ray.get(self.attempts.count.remote(name)) else nullcontext()
+            with alone, attempt_files(self.attempts, name, sources):
                 predictions = [*predict_in_batches(files, self.model, self.job, views=self.views, catches=True)]
             table = prediction_table(predictions, self.model.trained.inputs.by_key, rows=numbers)
         except Exception as error:  # Such as an encoder that this machine lacks.

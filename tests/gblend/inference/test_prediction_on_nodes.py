@@ -70,10 +70,10 @@ def test_a_node_without_a_gpu_decodes_for_one_with_a_gpu_and_either_may_be_kille
     gate.mkdir()
     monkeypatch.setenv(GATE, str(gate))
     # The head only runs the driver. The first GPU has the wrong type.
-    with simulated_nodes(2, head_cpus=0) as nodes:
-        with_cpu = nodes.raylets()[1]
+    with simulated_nodes(1, head_cpus=0) as nodes:
+        with_cpu = nodes.add(num_cpus=2)  # Of four CPUs, the actor reserves one.
         nodes.add(num_cpus=0, num_gpus=1, resources={"accelerator_type:T4": 1})
-        gpu_node = {"num_cpus": 0, "num_gpus": 1, "resources": {"accelerator_type:L4": 1}}
+        gpu_node = {"num_cpus": 2, "num_gpus": 1, "resources": {"accelerator_type:L4": 1}}
         with_gpu = nodes.add(**gpu_node)
         command = [sys.executable, "-m", "gblend.jobs.predict", "--run", run.path, media, "--out", out]
         command += ["--device", "cuda", "--accelerator-type", "L4"]
@@ -81,9 +81,8 @@ def test_a_node_without_a_gpu_decodes_for_one_with_a_gpu_and_either_may_be_kille
             try:
                 wait_until(lambda: is_decoding(with_cpu), job)
                 nodes.kill(with_cpu)
-                with_cpu = nodes.add()
                 wait_until(lambda: (gate / "waiting").exists() and any(out.glob("part-*")), job)
-                assert is_decoding(with_cpu)
+                assert is_decoding(with_gpu)
                 nodes.kill(with_gpu)
                 (gate / "open").touch()
                 nodes.add(**gpu_node)
