@@ -10,6 +10,7 @@ import sys
 import threading
 from http.server import BaseHTTPRequestHandler, HTTPServer
 from types import SimpleNamespace
+from unittest.mock import Mock
 
 import pytest
 import ray
@@ -24,8 +25,9 @@ from gblend.ray_internals.submission import is_ray_client, read_reservation
 from gblend.ray_internals.train import GroupTrainer
 from gblend.ray_internals.tune import silent_progress
 from gblend.search.schedulers import make_scheduler
-from gblend.workers.ray_group import make_ray_worker
+from gblend.workers import ray_group
 from gblend.workers.session import connect, warn_of_untested_ray
+from gblend.workers.worker_log import Listener
 from tests.support.paths import ROOT
 
 TRAIN = "ray.train.v2._internal"
@@ -165,8 +167,8 @@ def test_without_a_name_of_ray_train_only_several_workers_are_refused(name, remo
     remove(name)
     adapter = SimpleNamespace(**runpy.run_path(str(ROOT / "gblend/ray_internals/train.py")))
     monkeypatch.setattr("gblend.ray_internals.train", adapter)
-    make = runpy.run_path(make_ray_worker.__code__.co_filename)["make_ray_worker"]  # As if both were imported now.
-    options = {"listener": None, "storage": str(tmp_path)}
+    make = runpy.run_path(ray_group.__file__)["make_ray_worker"]  # As if both were imported now.
+    options = {"listener": Mock(spec=Listener), "storage": str(tmp_path)}
     assert type(make("", compute=ComputeConfig(), **options)).__name__ == "RayWorker"
     line = rf"^Ray \S+ has no {re.escape(name.replace(':', '.'))}\S*, which gblend needs for several --workers{REMEDY}$"
     with pytest.raises(ClusterError, match=line):
