@@ -62,7 +62,9 @@ def test_a_crop_has_the_pixels_of_the_whole_frame(crop_px, scale_px):
 @examples(25)
 def test_views_that_share_a_decoder_equal_those_that_are_decoded_alone(frames, step, sampling, views, scale_px):
     step = 1 if sampling == "segments" else step
-    config = InputConfig(frames=frames, frame_step=step, frame_sampling=sampling, crop_px=33, scale_px=scale_px)
+    config = InputConfig(
+        frames=frames, frame_step=step, frame_sampling=sampling, mel_alignment="clip", crop_px=33, scale_px=scale_px
+    )
     clip = noisy_clip()
     shared = decode_for_views(clip, ("rgb",), config, SPEC, views=views.count)
     for view in range(views.count):
