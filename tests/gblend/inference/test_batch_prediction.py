@@ -2,6 +2,7 @@
 
 import json
 import multiprocessing
+import shutil
 import threading
 import weakref
 from dataclasses import replace
@@ -93,10 +94,12 @@ def test_the_segments_of_a_long_video_go_to_several_decoders(files):
 def test_a_video_that_cannot_be_seeked_is_decoded_once(run, files, tmp_path, monkeypatch):
     video, read_file, passes = tmp_path / "long.ts", file_reading.read_file, []
     write_media(video, pts_s=steady(5, FPS), video_codec="libx264")
+    shutil.copy(files[0], tmp_path / "short.mkv")
     starts_s = [0.0, *(at / 5 for at in range(20))]
-    clips = pa.table({"path": [str(files[0]), *[str(video)] * 20], "start": starts_s, "end": [s + 1 for s in starts_s]})
+    clips = pa.table({"path": ["short.mkv", *[video.name] * 20], "start": starts_s, "end": [s + 1 for s in starts_s]})
     monkeypatch.setattr(file_reading, "read_file", lambda of, *more: passes.append(len(of)) or read_file(of, *more))
-    assert [each.start_s for each in run.iter_predictions(clips, views=1, device="cuda")] == starts_s
+    found = run.iter_predictions(clips, videos=tmp_path, views=1, device="cuda")
+    assert [(each.start_s, each.error) for each in found] == [(start_s, None) for start_s in starts_s]
     assert passes == [1, 20]
 
 
