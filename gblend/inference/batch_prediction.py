@@ -158,15 +158,16 @@ class _WindowStream:
             heads = [head_name(key, branch) for branch in branches]
             log_probs = [np.concatenate([of.log_probs[head].numpy()[rows] for rows, of in parts]) for head in heads]
             counted = [np.concatenate([of.counted[head].numpy()[rows] for rows, of in parts]) for head in heads]
-            labels_shape = (len(numbers), len(task.classes)) if task.kind == "multi" else (len(numbers),)
+            windows = len(numbers)
+            labels = np.zeros((windows, len(task.classes)), bool) if task.kind == "multi" else np.zeros(windows, int)
             of_windows = HeadOutputs(
                 heads=branches,
                 log_probs=np.stack(log_probs),
                 counted=np.stack(counted),
-                labels=np.zeros(labels_shape, np.int64),  # Only their shape is read, for the kind of the task.
-                positions=np.arange(len(numbers)),
+                labels=labels,  # Only their shape is read, for the kind of the task.
+                positions=np.arange(windows),
             )
-            by_task[key] = average_views(of_windows, len(numbers))
+            by_task[key] = average_views(of_windows, windows)
         return by_task
 
     def _parts_of(self, numbers: range) -> Iterator[tuple[slice, Future[BatchOutputs]]]:
