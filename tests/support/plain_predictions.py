@@ -80,6 +80,21 @@ def standardize(name: str, batch: np.ndarray, network: Any) -> torch.Tensor:
     return torch.tensor(batch, dtype=torch.float32)
 
 
+def stand_ins_for_refit(
+    logits: dict[str, torch.Tensor], present: dict[str, torch.Tensor], *, needed: Sequence[str], tasks: Sequence[str]
+) -> dict[str, torch.Tensor]:
+    """Return the logits of ``refit``. A window without a needed modality gets the mean of its other modalities'."""
+    replaced = {}
+    for task in tasks:
+        rows = logits[name_of(task, "refit", tasks)].clone()
+        for at in range(len(rows)):
+            has = [modality for modality, mask in present.items() if mask[at]]
+            if has and not {*needed} <= {*has}:
+                rows[at] = torch.stack([logits[name_of(task, modality, tasks)][at] for modality in has]).mean(dim=0)
+        replaced[name_of(task, "refit", tasks)] = rows
+    return replaced
+
+
 def predict_heads(
     network: Any,
     clips: Sequence[dict[str, Any]],
@@ -102,6 +117,7 @@ def predict_heads(
             refitted = network.network.branch("fused").eval()
             refitted.heads["fused"] = network.refitted_head
             logits |= {name.replace("fused", "refit"): values for name, values in refitted(inputs, present).items()}
+            logits |= stand_ins_for_refit(logits, present, needed=network.network.stand_in_without, tasks=tasks)
     predictions = {}
     for name, values in logits.items():
         task, _, head = name.rpartition("/")
