@@ -194,7 +194,6 @@ def test_mlflow_takes_its_usual_variables(way, mlflow, tmp_path, monkeypatch):
     client = mlflow.MlflowClient()
     monkeypatch.setenv(way, "lab" if way.endswith("NAME") else client.create_experiment("lab"))
     monkeypatch.setenv("MLFLOW_ENABLE_SYSTEM_METRICS_LOGGING", "true")
-    monkeypatch.setenv("MLFLOW_SYSTEM_METRICS_SAMPLING_INTERVAL", "0.01")
     for name in ("first", "second"):
         with closing(make_log(tmp_path / name, "mlflow")) as log:
             log.write(records()[0])
