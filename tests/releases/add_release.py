@@ -38,22 +38,28 @@ TRAIN = (
 STOP_AFTER_EPOCHS = 7
 
 
-def kill_on_its_way(job, run, *, epochs=STOP_AFTER_EPOCHS):
-    history = run / "history.jsonl"
-    while not history.exists() or len(history.read_text().splitlines()) <= epochs:
-        assert job.poll() is None, "the run has ended before it could be killed"
+def kill_when(job, is_due):
+    while not is_due():
+        assert job.poll() is None, "the job has ended before it could be killed"
         processes = [job, *psutil.Process(job.pid).children(recursive=True)]
         time.sleep(0.01)
     for process in processes:
         with suppress(ProcessLookupError):
             os.kill(process.pid, signal.SIGKILL)
     job.wait()
+
+
+def kill_on_its_way(job, run, *, epochs=STOP_AFTER_EPOCHS):
+    history = run / "history.jsonl"
+    kill_when(job, lambda: history.exists() and len(history.read_text().splitlines()) > epochs)
     assert not (run / "result.json").exists(), "the run has finished before it was killed"
 
 
 def portable(entry):
     """Leave out pages, which are written again, and what names this machine."""
-    is_left_out = Path(entry.name).name.startswith((".gblend-job", "job.log", "report.html", "ray-", ".ray"))
+    is_left_out = Path(entry.name).name.startswith(
+        (".gblend-job", "job.log", "_job.log", "report.html", "ray-", ".ray")
+    )
     entry.uid, entry.gid, entry.uname, entry.gname = 0, 0, "", ""
     return None if is_left_out else entry
 
