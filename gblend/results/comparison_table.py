@@ -8,7 +8,7 @@ have had the easier clips, so they come after those that were scored on all.
 
 import math
 from collections import defaultdict
-from collections.abc import Mapping, Sequence
+from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import replace
 
 from gblend.errors import InputError
@@ -64,7 +64,7 @@ def comparison_table(
     def noise(of_split: str) -> tuple[float | None, float | None]:
         """Return the noise by the choice of seeds, and that by the choice of clips."""
         # A solver gives the same model with every seed, which says nothing about the noise of the others.
-        varying = [row for row in rows if folds or not method_of_row(row.method).has_solver] or rows
+        varying = [row for row in rows if folds > 1 or not method_of_row(row.method).has_solver] or rows
         means = [score for row in varying if (score := row.scores(of_split).get(row.primary)) is not None]
         clips = clip_noise(_primary_scores(results, of_split), clips=_scored_clips(results, of_split))
         scored = {run.fold for run in results if run.fold and _primary_score(run, of_split) is not None}
@@ -101,6 +101,7 @@ def _method_row(method: str, runs: Mapping[str, RunsBySeed], baselines: Mapping[
         if baseline in runs and baseline != method
         if (difference := _difference(runs[method], baseline, runs[baseline], split)) is not None
     }
+    on_folds = [run for run in of_method if run.fold and _primary_score(run, split) is not None]
     return MethodRow(
         method=method,
         seeds=tuple(run.seed for run in of_method),
@@ -116,7 +117,8 @@ def _method_row(method: str, runs: Mapping[str, RunsBySeed], baselines: Mapping[
             name: min((_clips(run, name) for run in of_method if _primary_score(run, name) is not None), default=0)
             for name in ("val", "test")
         },
-        fold_clips=sum(_clips(run, split) for run in of_method if run.fold),
+        fold_clips=_distinct_clips((run.fold, _clips(run, split)) for run in on_folds),
+        folds=len({run.fold for run in on_folds}),
         stacked_seeds=tuple(run.seed for run in of_method if (run.predict_by, run.primary) == (FUSED, STACK)),
     )
 
@@ -124,7 +126,7 @@ def _method_row(method: str, runs: Mapping[str, RunsBySeed], baselines: Mapping[
 def _difference(runs: RunsBySeed, baseline: str, baseline_runs: RunsBySeed, split: str) -> Difference | None:
     """Subtract the primary scores of a baseline."""
     scores, others = ({seed: _primary_score(run, split) for seed, run in of.items()} for of in (runs, baseline_runs))
-    return paired_difference(scores, others, against=baseline, are_folds=len({run.fold for run in runs.values()}) > 1)
+    return paired_difference(scores, others, against=baseline, folds={seed: run.fold for seed, run in runs.items()})
 
 
 def paired_difference(
@@ -132,11 +134,12 @@ def paired_difference(
     baseline: Mapping[int, HeadScore | None],
     *,
     against: str,
-    are_folds: bool = False,
+    folds: Mapping[int, str] | None = None,
 ) -> Difference | None:
     """Subtract the scores of a baseline, for the seeds for which both were scored on the same number of clips.
 
-    A method that was scored only on clips with audio, for example, may have had the easier clips.
+    A method that was scored only on clips with audio, for example, may have had the easier clips. ``folds`` has the
+    fold of each seed. Without it, all seeds were scored on the same clips.
     """
     pairs = [
         (seed, score, other)
@@ -147,7 +150,7 @@ def paired_difference(
         return None
     seeds, ones, others = zip(*pairs, strict=True)
     paired = spread(score.value - other.value for _, score, other in pairs)
-    clips = (sum if are_folds else min)(score.count for score in ones)
+    clips = _distinct_clips((folds[seed] if folds else "", score.count) for seed, score, _ in pairs)
     noise = paired_noise(ones, others, clips=clips) if clips else None
     return Difference(against=against, seeds=seeds, values=paired.values, mean=paired.mean, sd=paired.sd, noise=noise)
 
@@ -230,7 +233,16 @@ def _primary_scores(results: Sequence[RunResult], split: str) -> list[HeadScore]
 
 def _scored_clips(results: Sequence[RunResult], split: str) -> int:
     """Return the number of clips that every method was scored on, over all folds."""
-    counts: dict[str, list[int]] = defaultdict(list)
-    for result in results:
-        counts[result.fold] += [score.count for score in _primary_scores([result], split)]
-    return sum(min(of_fold) for of_fold in counts.values() if of_fold)
+    return _distinct_clips((run.fold, score.count) for run in results for score in _primary_scores([run], split))
+
+
+def _distinct_clips(counts: Iterable[tuple[str, int]]) -> int:
+    """Add up the scored clips of runs, given with their folds. Runs on one fold have the same clips; the fewest count.
+
+    >>> _distinct_clips([("place=a", 60), ("place=a", 58), ("place=b", 40)])
+    98
+    """
+    by_fold: dict[str, list[int]] = defaultdict(list)
+    for fold, count in counts:
+        by_fold[fold].append(count)
+    return sum(min(of_fold) for of_fold in by_fold.values())

@@ -57,7 +57,7 @@ def seed_noise(scores: Sequence[Spread], *, folds: int = 0) -> float | None:
     seeds = min((len(score.values) for score in scores), default=0)
     freedom = sum(len(score.values) - 1 for score in scores)
     on_all = [score.values for score in scores if len(score.values) == folds]
-    if len(on_all) > 1:
+    if folds > 1 and len(on_all) > 1:
         scores = [spread(values) for values in np.subtract(on_all, np.mean(on_all, axis=0))]
         freedom = (len(on_all) - 1) * (folds - 1)
     squares = math.fsum((len(score.values) - 1) * score.sd**2 for score in scores if score.sd is not None)

@@ -65,6 +65,8 @@ class MethodRow:
     """Number of clips per split that the primary predictor was scored on; the smallest of all seeds."""
     fold_clips: int = 0
     """Number of clips on the table's split, added up over the scored folds of the method; 0 without folds."""
+    folds: int = 0
+    """Number of these folds. Each may have several seeds."""
     stacked_seeds: tuple[int, ...] = ()
     """Seeds that are scored by ``stack`` in place of the fused head, because its loss weight was always 0."""
 
@@ -117,14 +119,15 @@ class ComparisonTable:
     rows: tuple[MethodRow, ...]
     """One row per method, in the order of `gblend.methods.method_order`."""
     folds: int = 0
-    """Number of folds that were test splits, each with a seed of its own; 0 if the dataset decides the splits."""
+    """Number of folds that were test splits; 0 if the dataset decides the splits."""
     windows: dict[str, Views] = field(default_factory=dict)
     """By split, the windows of a clip whose probabilities were averaged. Empty for features of whole clips."""
 
     @property
     def repeat(self) -> str:
         """What the runs of a method differ in."""
-        return "fold" if self.folds else "seed"
+        has_one_run_per_fold = all(len(row.seeds) <= self.folds for row in self.rows)
+        return "fold" if has_one_run_per_fold else "seed"
 
     @property
     def noise(self) -> float | None:
@@ -170,7 +173,7 @@ class ComparisonTable:
         noise, clips_95 = self.known_val_noise, self.val_clips_95
         if noise is None or clips_95 is None:
             return noise
-        clips = {row.method: row.clips["val"] * (len(row.seeds) if self.folds else 1) for row in (first, second)}
+        clips = {row.method: row.clips["val"] * max(row.folds, 1) for row in (first, second)}
         variance = sum(row.val_score * (1 - row.val_score) / clips[row.method] for row in (first, second))
         seeds_95 = math.sqrt(max(0.0, noise**2 - clips_95**2))
         return min(noise, math.hypot(seeds_95, 1.96 * math.sqrt(variance)))
@@ -178,14 +181,11 @@ class ComparisonTable:
     @property
     def clips_text(self) -> str:
         """`clips` for a sentence."""
-        scored = [len(score.values) for row in self.rows if (score := self.scores(row).get(row.primary)) is not None]
-        return self._clips_text(self.clips, min(self.folds, max(scored, default=self.folds)))
+        return self._clips_text(self.clips, max(row.folds for row in self.rows))
 
     def clips_text_of(self, row: MethodRow) -> str:
         """Return the number of clips behind the score of a row. Others may have more clips, or more folds."""
-        score = self.scores(row).get(row.primary)
-        folds = len(row.seeds if score is None else score.values) if self.folds else 0
-        return self._clips_text(row.fold_clips or row.clips[self.split], folds)
+        return self._clips_text(row.fold_clips or row.clips[self.split], row.folds)
 
     def _clips_text(self, clips: int, folds: int) -> str:
         in_folds = f" in {'one fold' if folds == 1 else f'{folds} folds'}" if folds else ""
