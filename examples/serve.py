@@ -4,7 +4,9 @@
     curl --data-binary @new.mp4 http://127.0.0.1:8000/
     curl -F file=@new.mp4 http://127.0.0.1:8000/
 
-docs/serving.md has its limits, and what a reverse proxy must add.
+The service responds with 400 or 415 to an unusable form, 408 or 413 to an upload beyond 60 s or 200 MiB, 422 to a file
+that cannot be predicted, and 503 beyond about 96 concurrent requests. Slow uploads hold none of the four threads that
+predict. docs/serving.md has what a reverse proxy must add.
 """
 
 import asyncio
