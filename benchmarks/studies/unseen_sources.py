@@ -2,6 +2,10 @@
 
 Each modality alone, ``naive`` and the main methods train with five seeds on every fold of a dataset whose groups are
 its sources. Methods share their seeds, so differences are paired by clip and seed. No setting is tuned.
+
+Each fold is one comparison. The README's verdict joins them: ``gb.load_comparison(*folders, predict_by="fused")``. It
+averages over folds instead of clips, which can change the last digit. In one fold of streets, under a tenth of the
+training clips lack audio, so the other heads predict such test clips in place of the fused one, except for ``naive``.
 """
 
 from collections.abc import Mapping, Sequence
@@ -113,15 +117,20 @@ def loss_weights(folds: Sequence[Fold], title: str) -> dict[str, Float[np.ndarra
 
 
 def weights_text(folds: Sequence[Fold], titles: Sequence[str]) -> str:
-    """Format the mean loss weights, and in how many runs each modality has a larger mean than all others."""
+    """Format the mean loss weights, and in how many runs each modality has a larger mean than all others.
+
+    The raw estimates are those of the paper's formula, before the rules against noise.
+    """
     cells = []
     for title in titles:
+        estimates = [each for fold in folds for run in fold.runs[title] for each in read_run(run.path).estimates]
+        raw = dict(zip(estimates[0].heads, np.mean([each.raw_weights for each in estimates], axis=0), strict=True))
         means = {head: weights.mean(axis=1) for head, weights in loss_weights(folds, title).items()}
         for head, by_run in means.items():
             others = np.max([each for name, each in means.items() if name not in (head, FUSED)], axis=0)
             leads = "" if head == FUSED else f"{(by_run > others).sum()} of {len(by_run)}"
-            cells.append([title, head, float(by_run.mean()), leads])
-    return table(["", "head", "mean loss weight", "runs in which this modality leads"], cells)
+            cells.append([title, head, float(by_run.mean()), leads, float(raw[head])])
+    return table(["", "head", "mean loss weight", "runs in which this modality leads", "mean raw estimate"], cells)
 
 
 def weights_figure(folds: Sequence[Fold], titles: Sequence[str]) -> matplotlib.figure.Figure:
