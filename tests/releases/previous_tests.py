@@ -18,7 +18,7 @@ from pathlib import Path
 
 from tests.support.paths import ROOT
 
-PREVIOUS_RELEASE = "1108393"
+PREVIOUS_RELEASE = "36f1e7f"
 
 PACKAGES = ("gblend", "jobs", "pipelines", "schemas")
 

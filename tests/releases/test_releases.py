@@ -27,6 +27,7 @@ FORMATS = {
     "9f80c55": 8,
     "33c0269": 9,
     "1108393": 10,
+    "36f1e7f": 10,
 }
 CHANGED_DEFAULTS = json.loads((ROOT / "tests/changed_defaults.json").read_text())
 
