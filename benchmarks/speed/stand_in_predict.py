@@ -95,7 +95,6 @@ def serve(run: str, *files: str) -> None:
     torch.cuda.is_available = lambda: True
     TrainedNetwork.to = lambda self, device: None
     _convert_few_pixels()
-    torch.set_num_threads(1)  # OpenMP's threads would spin after each operation that belongs on the GPU.
     with gb.load_run(run) as model:
 
         def predict(some: tuple[str, ...]) -> None:
