@@ -11,8 +11,9 @@ idle machine. If TorchCodec is installed, a plain pipeline (plain_ray_predict.py
 `compression_effect` compares the probabilities of a pre-trained ResNet-50 for frames with and without the H.264 of the
 dataset, which gblend repeats for a prediction and the plain pipeline skips.
 
-The table in docs/benchmarks.md is from five videos of 256p and 10 s, with audio: the samples of MMAction2 (2) and
-Synchformer (3).
+The table in docs/benchmarks.md is from five videos of 256p, cut to 10 s: the samples of Synchformer (3), and those of
+MMAction2 (2) with the audio of one of these. In a profile by py-spy, decoding the source takes 38 % of the time, x264
+31 %, decoding its packets 6 %, and color conversions 7 %. The largest other part is the copy of each batch, with 2 %.
 """
 
 import importlib
