@@ -6,7 +6,9 @@ import signal
 import threading
 import time
 from dataclasses import replace
+from multiprocessing import forkserver
 
+import psutil
 import pytest
 
 from gblend.pipelines.decoding import subprocess_client, subprocess_pipe
@@ -22,6 +24,8 @@ from gblend.pipelines.decoding.errors import DecoderStartError
 from gblend.pipelines.decoding.subprocess_client import DecoderClient
 from gblend.pipelines.decoding.subprocess_pipe import ChildDiedError, ChildProcess
 from gblend.pipelines.media.root import MediaRoot
+from gblend.process.fork_server import fork_server
+from gblend.process.fork_server_setup import USER_VARIABLES
 from gblend.schemas.features import MODALITIES, FeatureSpec, RgbSpec
 from tests.support.media import gray_level, ordinary_clip, steady, tone, write_media
 
@@ -210,6 +214,27 @@ def test_a_child_process_that_does_not_start_is_an_error_and_no_failed_clip(deco
     monkeypatch.setattr(subprocess_pipe.sys, "executable", "/bin/false")
     with pytest.raises(DecoderStartError, match="does not start: it exited with status 1"):
         outcomes(decoder, request(videos / "a.mp4"), job())
+
+
+@pytest.mark.real_decoders
+def test_a_child_process_gets_no_variable_of_a_fork_server_that_starts_meanwhile(monkeypatch):
+    """A copy of the environment fails with a KeyError if another thread removes these variables during it."""
+    has_variables, ensure_running = threading.Event(), forkserver.ensure_running
+
+    def start_slowly():
+        has_variables.set()
+        time.sleep(0.5)
+        ensure_running()
+
+    monkeypatch.setattr(forkserver, "ensure_running", start_slowly)
+    server, child = threading.Thread(target=fork_server), ChildProcess()
+    server.start()
+    try:
+        assert has_variables.wait(60)
+        assert USER_VARIABLES not in psutil.Process(child.start()).environ()
+    finally:
+        child.close()
+        server.join()
 
 
 @pytest.mark.parametrize("message", [b"\xff\xff\xff\xff", b"\x02\x00\x00\x00[]"])
