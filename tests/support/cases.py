@@ -3,9 +3,9 @@
 import os
 import random
 from collections.abc import Callable, Sequence
-from typing import Any, TypeVar
+from typing import Any, TypeVar, get_args, get_type_hints
 
-from hypothesis import HealthCheck, Phase, settings
+from hypothesis import HealthCheck, Phase, settings, strategies as st
 
 Case = TypeVar("Case")
 
@@ -14,6 +14,8 @@ DEEP_SEED = os.environ.get("GBLEND_DEEP_SEED")
 
 DEEP_FACTOR = 15
 """`make test-deep` tries so many times the cases of a property that encodes videos or trains."""
+
+SEEDS = st.integers(0, 2**16)
 
 
 def load_profile() -> None:
@@ -45,3 +47,8 @@ def share(cases: Sequence[Case], quick: int) -> list[Case]:
 def case_seed() -> int:
     """Return the seed for whatever a property draws without Hypothesis."""
     return int(DEEP_SEED or 0)
+
+
+def choices(config: type, field: str) -> tuple[Any, ...]:
+    """Return the values of a `Literal` field, so that a value that is added later becomes a case."""
+    return get_args(get_type_hints(config)[field])
