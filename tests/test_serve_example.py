@@ -86,6 +86,7 @@ def test_an_endless_upload_is_refused(monkeypatch, limit, status):
     assert refused.value.status_code == status
 
 
+@pytest.mark.slow
 def test_a_replica_does_not_start_without_the_weights_of_its_encoder(model, tmp_path, monkeypatch):
     monkeypatch.setattr(Colours, "__init__", lambda self: (tmp_path / "weights.txt").read_text())
     with pytest.raises(gb.InputError, match=r"small_classifiers:Colours lacks a file .*weights\.txt"):

@@ -427,6 +427,7 @@ def upload(root, url):
         Store(url).put(str(path.relative_to(root)), path.read_bytes())
 
 
+@pytest.mark.slow
 def test_a_dataset_of_frames_grows_and_follows_its_frames_and_their_rate(root, tmp_path, one_process):
     data = tmp_path / "data"
     preprocess(root, tmp_path / "whole")
@@ -457,6 +458,7 @@ def test_ray_writes_the_same_shards_from_a_bucket_and_notices_a_replaced_frame(r
 
 
 @pytest.mark.in_process
+@pytest.mark.slow
 def test_a_folder_of_frames_is_predicted_however_it_is_named(root, tmp_path, one_process, caplog):
     manifest = gb.Manifest.from_folder(root, frame_rate=10, val=0.0, test=0.0)
     dataset = gb.preprocess(manifest, out=tmp_path / "data", modalities=("rgb", "logmel"), rgb=RGB)

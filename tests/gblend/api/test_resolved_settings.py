@@ -134,6 +134,7 @@ FEATURES = {
 
 
 @pytest.mark.parametrize(("first", "second"), list(combinations(FEATURES, 2)))
+@pytest.mark.slow
 def test_both_features_of_a_pair_take_effect(first, second, data, source, plan, web, gpus, capsys):
     unsigned = {"model.audio_weights": f"{web}/weights.pt"}  # As a search with the signed link has stored it.
     schedule({"epochs": 7, "optim.learning_rate": 0.02, "blend.probe_epochs": 1, **unsigned})

@@ -24,6 +24,8 @@ from tests.support.media import gray_level, steady, tone, write_media
 from tests.support.noisy_dataset import ACTION, CONFIG, train_on
 from tests.support.tone_dataset import write_tones
 
+pytestmark = pytest.mark.slow
+
 FEATURES = FeatureSpec(rgb=RgbSpec(fps=10.0, short_side_px=16))
 LEARNS = replace(CONFIG, epochs=30, modalities=("rgb", "logmel"), optim=OptimConfig(name="adamw", learning_rate=0.02))
 CLASSES = (0, 2, 1, 0, 2)

@@ -32,6 +32,8 @@ from tests.support.small_classifiers import RED, image
 from tests.support.tiny import tiny_config, tiny_data
 from tests.support.trained_runs import history_of, parameters
 
+pytestmark = pytest.mark.slow
+
 HERE = gb.ComputeConfig(in_process=True)
 FITTED = gb.recipes.features().with_settings(
     {"model.head_init": "regression", "epochs": 2, "min_epoch_steps": 0, "optim.learning_rate": 1e-12}
@@ -94,7 +96,6 @@ def test_random_heads_are_never_kept_and_neither_are_fitted_ones_that_training_m
     assert result_of(tmp_path / "b").kept_epoch is None
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("patience", [0, 1])
 def test_a_run_that_keeps_epoch_0_resumes_to_the_bit(vectors, tmp_path, patience):
     config = SPOILED.with_settings({"patience": patience, "batch_size": 60, "missing": "zero"})
@@ -109,7 +110,6 @@ def test_a_run_that_keeps_epoch_0_resumes_to_the_bit(vectors, tmp_path, patience
     assert_same_run(tmp_path / "stopped", tmp_path / "whole")
 
 
-@pytest.mark.slow
 @pytest.mark.report
 def test_comparisons_reports_trackers_and_evaluate_take_the_model_of_epoch_0(vectors, tmp_path):
     compute = replace(HERE, log=("tensorboard",))
@@ -259,7 +259,6 @@ def both_encoders(folder, visual="xclip", **changes):
     return KINDS[visual].config(folder / "eye").with_settings(changes)
 
 
-@pytest.mark.slow
 def test_a_video_without_audio_gets_the_head_of_rgb_or_else_a_note(videos, tmp_path):
     path = write_media(tmp_path / "silent.mkv", pts_s=steady(0.4), image=lambda _: image(RED))
     config, predictions = both_encoders(tmp_path, "siglip"), {}
@@ -272,7 +271,6 @@ def test_a_video_without_audio_gets_the_head_of_rgb_or_else_a_note(videos, tmp_p
     assert "hardly been trained without waveform" in predictions["naive"].note
 
 
-@pytest.mark.slow
 def test_windows_suit_the_encoders_unless_the_user_chooses_them(videos, tmp_path):
     config, lines = both_encoders(tmp_path, "videomae"), []
     window = resolve_config(config, data=videos, out=str(tmp_path / "run")).input
@@ -288,7 +286,6 @@ def test_windows_suit_the_encoders_unless_the_user_chooses_them(videos, tmp_path
     assert again.config.input.mel_frames == 40
 
 
-@pytest.mark.slow
 def test_a_search_checks_the_dataset_with_the_users_settings(videos, tmp_path):
     config = both_encoders(tmp_path, "siglip", epochs=3)
     assert gb.tune(videos, config, out=tmp_path / "search", num_samples=2, dry_run=True)
@@ -296,7 +293,6 @@ def test_a_search_checks_the_dataset_with_the_users_settings(videos, tmp_path):
         gb.tune(videos, "pretrained", out=tmp_path / "search", num_samples=2, dry_run=True)
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("visual", ["xclip", "timm-resnet"])
 def test_spread_probes_train_what_the_run_trains(videos, tmp_path, visual):
     config = both_encoders(tmp_path, visual, **{"optim.learning_rate": 1e-3})
@@ -309,7 +305,6 @@ def test_spread_probes_train_what_the_run_trains(videos, tmp_path, visual):
     assert_same_files(tmp_path / "spread", tmp_path / "shared", but=("config.json",))
 
 
-@pytest.mark.slow
 def test_a_run_of_an_earlier_release_continues_with_its_layers_and_its_last_epoch(videos, tmp_path):
     config = both_encoders(tmp_path, **{"input.mel_frames": 40, "optim.learning_rate": 1.0, "epochs": 2})
 

@@ -40,6 +40,7 @@ def new_search(out, **changes):
 
 @pytest.mark.parametrize("space", RECIPE_SPACES)
 @pytest.mark.parametrize(("name", "flags"), [("paper-r3d50", {}), *(("small-cpu", flags) for flags in FLAGS)])
+@pytest.mark.slow
 def test_the_first_trial_is_the_recipe_with_its_flags_and_is_never_cut(tmp_path, space, name, flags):
     recipe = RECIPES[name]().with_settings(flags)
     search = new_search(tmp_path, recipe=recipe, space=space, first_cut=1)

@@ -80,6 +80,7 @@ def work(monkeypatch):
 
 @pytest.mark.parametrize(("name", "is_variable"), [("a.mp4", False), ("a.mkv", False), ("a.mp4", True)])
 @pytest.mark.parametrize("kind", ENCODERS)
+@pytest.mark.slow
 def test_skipping_changes_no_frame(tmp_path, work, kind, name, is_variable):
     path = write_camera_video(tmp_path / name, kind, is_variable=is_variable)
     for request in REQUESTS[:: 3 if kind == "mpeg4" or name == "a.mkv" else 1]:
