@@ -340,6 +340,11 @@ def test_every_remainder_of_a_size_and_the_videos_of_phones_keep_their_colors(so
     with preprocessed(source, [(0.0, 0.2)], modalities=("rgb",), rgb=rgb) as (dataset, clips):
         for clip_id, window, inputs in READERS[-1](dataset, config, 0):
             assert_same_frames(inputs["rgb"], clips[clip_id], window, config)
+        frame = gb.ClipDataset(dataset)[0]["inputs"]["rgb"][0].permute(1, 2, 0).numpy()
+    # A central crop lacks the margins, and the mean of a large frame hides a few wrong rows. Each row and column may
+    # have twice the error of a frame, since chroma is extrapolated at the edges.
+    error = np.abs(frame - waves(0, None, *pixel_centers(*frame.shape[:2])))
+    assert max(error.mean(axis=(1, 2)).max(), error.mean(axis=(0, 2)).max()) < 12
 
 
 @examples(10)
