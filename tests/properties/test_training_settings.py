@@ -4,7 +4,6 @@ import itertools
 import math
 import random
 from pathlib import Path
-from typing import get_args
 
 import numpy as np
 import pytest
@@ -15,7 +14,7 @@ from hypothesis import given, strategies as st
 import gblend as gb
 from gblend.networks.model import make_model
 from gblend.schedule import encoder_rate_factors
-from tests.support.cases import case_seed
+from tests.support.cases import case_seed, choices
 from tests.support.setting_setups import TINY, Setup, Trials, classes_of, features_of, write_features
 from tests.support.trained_runs import estimates_of, history_of
 
@@ -28,10 +27,6 @@ HEADS = ("a", "b", "fused")
 @pytest.fixture(scope="module")
 def trials(tmp_path_factory):
     return Trials(tmp_path_factory.mktemp("training"))
-
-
-def choices(config: type, name: str) -> tuple:
-    return get_args(config.__dataclass_fields__[name].type)
 
 
 OPTIMIZERS = {

@@ -4,8 +4,6 @@ The values of the clips tell their place and time (`tests.support.ruler_clips`),
 where it was cut.
 """
 
-from typing import get_args
-
 import numpy as np
 import pytest
 import torch
@@ -15,7 +13,7 @@ from torchvision.transforms import RandomResizedCrop
 
 from gblend import InputConfig
 from tests.support import ruler_clips as ruler
-from tests.support.cases import case_seed, examples
+from tests.support.cases import case_seed, choices, examples
 from tests.support.ruler_clips import FPS, FRAMES, HOP_S, LONG_PX, RATE_HZ, SHORT_PX, Seen, windows_of
 
 pytestmark = pytest.mark.slow
@@ -32,14 +30,14 @@ def datasets(tmp_path_factory):
     return {name: ruler.write_rulers(root / name, height=h, width=w) for name, (h, w) in SIZES.items()}
 
 
-def choices(name: str) -> st.SearchStrategy:
-    return st.sampled_from(get_args(InputConfig.__dataclass_fields__[name].type))
-
-
 @st.composite
 def input_settings(draw) -> dict:
-    sampling, crop, crop_px = draw(choices("frame_sampling")), draw(choices("crop")), draw(st.integers(16, 32))
-    alignment = "clip" if sampling == "segments" else draw(choices("mel_alignment"))
+    sampling, crop, crop_px = (
+        draw(st.sampled_from(choices(InputConfig, "frame_sampling"))),
+        draw(st.sampled_from(choices(InputConfig, "crop"))),
+        draw(st.integers(16, 32)),
+    )
+    alignment = "clip" if sampling == "segments" else draw(st.sampled_from(choices(InputConfig, "mel_alignment")))
     return dict(
         frames=draw(st.integers(1, 6)),
         frame_step=1 if sampling == "segments" else draw(st.integers(1, 3)),
@@ -48,7 +46,7 @@ def input_settings(draw) -> dict:
         jitter_px=() if crop == "resized" else tuple(draw(st.lists(st.integers(crop_px, 64), max_size=2))),
         crop_px=crop_px,
         crop=crop,
-        flip=draw(choices("flip")),
+        flip=draw(st.sampled_from(choices(InputConfig, "flip"))),
         mel_frames=draw(st.integers(8, 400 if alignment == "clip" else 100)),
         mel_alignment=alignment,
         time_masks=draw(st.sampled_from([(0, 0), (1, 6), (2, 4)])),
