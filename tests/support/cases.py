@@ -44,6 +44,11 @@ def share(cases: Sequence[Case], quick: int) -> list[Case]:
     return [cases[number] for number in sorted(chosen)]
 
 
+def seeds(quick: int) -> list[int]:
+    """Return a `share` of all seeds, for a property that draws its cases without Hypothesis."""
+    return share(range(2**16), quick)
+
+
 def case_seed() -> int:
     """Return the seed for whatever a property draws without Hypothesis."""
     return int(DEEP_SEED or 0)

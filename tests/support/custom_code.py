@@ -89,3 +89,15 @@ class OnlyLoopback(gb.Method):
         hosts = {each.laddr.ip for each in psutil.Process().net_connections() if each.status == "LISTEN"}
         assert {host.removeprefix("::ffff:") for host in hosts} == {"127.0.0.1"}, hosts
         return []
+
+
+class MeanEncoder(torch.nn.Linear):
+    """An encoder of any modality: a layer on the mean of each channel."""
+
+    output_dim = 3
+
+    def __init__(self, channels):
+        super().__init__(channels, self.output_dim)
+
+    def forward(self, x):
+        return super().forward(x.flatten(2).mean(dim=2))

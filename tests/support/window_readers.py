@@ -95,11 +95,11 @@ def _batch(clips, data, config, entropy):
     enlarged = torch.from_numpy(batch["enlarged"]) if "enlarged" in batch else None
     inputs = to_inputs(arrays, window_spec(features, config), enlarged=enlarged)
     for position, window in enumerate(windows):
-        plain = {name: _in_plain_units(name, values[position].numpy(), features) for name, values in inputs.items()}
+        plain = {name: in_plain_units(name, values[position].numpy(), features) for name, values in inputs.items()}
         yield clips.index.clip_ids[position // clips.views.count], window, plain
 
 
-def _in_plain_units(name, values, features):
+def in_plain_units(name, values, features):
     if name == "rgb":
         return values.swapaxes(0, 1) * RGB_STD[:, None, None] + RGB_MEAN[:, None, None]
     if name == "logmel":

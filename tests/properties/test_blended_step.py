@@ -1,0 +1,70 @@
+"""A step follows the gradient of the paper's Eq. 7, however workers and micro-batches divide its batch."""
+
+import random
+
+import pytest
+import torch
+
+from tests.support.cases import seeds
+from tests.support.plain_blending import (
+    TOLERANCE,
+    draw_problem,
+    heads_of,
+    initial_parameters,
+    new_optimizer,
+    plain_step,
+    train_on_workers,
+)
+from tests.support.trained_runs import parameters, train_run
+
+
+def draw_run(seed):
+    """The first step of SGD is the gradient itself. A second one shows what the first has left behind."""
+    data, config = draw_problem(seed)
+    rng = random.Random(f"weights {seed}")
+    weights = []
+    for _ in data.tasks:
+        of_task = [rng.choice([0.0, rng.uniform(0.1, 1)]), *(rng.uniform(0.1, 1) for _ in data.modalities)]
+        weights += rng.sample(of_task, len(of_task))
+    return "fixed", data, config.with_settings({"epochs": rng.randint(1, 2), "blend.fixed_weights": weights})
+
+
+def assert_plain_steps(directory, data, config, weights):
+    expected = initial_parameters(data, config)
+    optimizer = new_optimizer(expected)
+    by_head = dict(zip(heads_of(data), weights, strict=True))
+    for epoch in range(config.epochs):
+        plain_step(expected, optimizer, data.train, by_head, config, epoch=epoch)
+    trained = parameters(directory)
+    torch.testing.assert_close(dict(trained), {name: expected[name] for name in trained}, rtol=0, atol=TOLERANCE)
+
+
+@pytest.mark.parametrize("seed", seeds(12))
+def test_a_step_has_the_gradient_of_the_weighted_sum_of_the_losses(seed, tmp_path):
+    method, data, config = draw_run(seed)
+    train_run(tmp_path, method, config=config, data=data)
+    assert_plain_steps(tmp_path, data, config, config.blend.fixed_weights)
+
+
+@pytest.mark.parametrize("seed", seeds(3))
+def test_the_baselines_are_that_step_with_their_weights(seed, tmp_path):
+    data, config = draw_problem(seed)
+    config = config.with_settings({"epochs": 2})
+    branches = [branch for _, branch in heads_of(data)]
+    weights_by_method = {
+        "equal": [1 / (len(data.modalities) + 1)] * len(branches),
+        "naive": [float(branch == "fused") for branch in branches],
+        f"uni:{branches[1]}": [float(branch == branches[1]) for branch in branches],
+    }
+    for method, weights in weights_by_method.items():
+        train_run(tmp_path / method, method, config=config, data=data)
+        assert_plain_steps(tmp_path / method, data, config, weights)
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("workers", [2, 3])
+def test_workers_with_uneven_shares_take_the_same_step(workers, tmp_path):
+    runs = [draw_run(seed + workers) for seed in seeds(6)]
+    train_on_workers(runs, tmp_path, workers=workers)
+    for number, (_, data, config) in enumerate(runs):
+        assert_plain_steps(tmp_path / str(number), data, config, config.blend.fixed_weights)
