@@ -80,18 +80,24 @@ class Nodes:
 
 @contextmanager
 def simulated_nodes(
-    count: int, *, temporary: Path | None = None, root: str = ROOT, head_cpus: int = 1
+    count: int,
+    *,
+    temporary: Path | None = None,
+    root: str = ROOT,
+    head_cpus: int = 1,
+    program: tuple[str, ...] = ("-m", "benchmarks.shared.nodes"),
 ) -> Iterator[Nodes]:
     """Run a cluster of ``count`` nodes during a ``with`` block.
 
-    ``temporary`` is TMPDIR of its workers, and ``root`` the checkout whose code they run.
+    ``temporary`` is TMPDIR of its workers, and ``root`` the checkout whose code they run. ``program`` has Python's
+    arguments for a program that calls `main`.
     """
     # The path is short, because it is a part of the paths of Ray's sockets, whose length is limited. Every cluster has
     # its own directory, because Ray stores the address of the newest cluster there.
     scratch = tempfile.mkdtemp(prefix="gbn-", dir="/tmp")
     options = [] if head_cpus == 1 else ["--head-cpus", str(head_cpus)]  # An older checkout lacks the flag.
     process = subprocess.Popen(
-        [sys.executable, "-m", "benchmarks.shared.nodes", str(count), *options],
+        [sys.executable, *program, str(count), *options],
         env={
             **environment(root=root),
             **TOKEN,

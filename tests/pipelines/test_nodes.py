@@ -9,6 +9,7 @@ import pytest
 from benchmarks.faults.kills import Strike, describe_job, run_with_kills, temporary_files
 from benchmarks.shared.nodes import simulated_nodes
 from gblend.embedding.embed_dataset import EmbedConfig, embed_dataset
+from tests.support.ray_worker import FORKING_NODES
 
 pytestmark = pytest.mark.slow
 
@@ -23,7 +24,7 @@ ENCODER = "tests.support.tiny_encoder:SlowEncoder"
 
 @pytest.fixture(scope="module")
 def nodes(undisturbed):
-    with simulated_nodes(2, temporary=temporary_files(undisturbed)) as nodes:
+    with simulated_nodes(2, temporary=temporary_files(undisturbed), program=FORKING_NODES) as nodes:
         yield nodes
 
 

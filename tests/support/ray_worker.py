@@ -26,8 +26,14 @@ from typing import Any
 IMPORTED_BY_RAY = ("filelock", "jsonschema", "pandas", "pydantic.main", "requests", "rich.table", "wcwidth", "yaml")
 """What takes most of the time when Ray is imported."""
 
-LIBRARIES = ("cv2", "pyarrow.dataset", "pyarrow.parquet", "s3fs", "torch._dynamo")
-"""The same for gblend."""
+NODE_LIBRARIES = ("cv2", "pyarrow.dataset", "pyarrow.parquet", "torch")
+"""The same for the jobs of gblend that train nothing."""
+
+LIBRARIES = (*NODE_LIBRARIES, "s3fs", "torch._dynamo")
+"""The same for all jobs."""
+
+FORKING_NODES = ("-m", "tests.support.ray_worker", "nodes")
+"""The ``program`` with which `benchmarks.shared.nodes.simulated_nodes` forks its workers."""
 
 CONTEXT = "--serialized-runtime-env-context="
 """Option with the environment that a task or actor asks for."""
@@ -35,40 +41,54 @@ CONTEXT = "--serialized-runtime-env-context="
 
 @contextmanager
 def forked_workers(folder: Path, modules: Sequence[str]) -> Iterator[None]:
-    """Fork the workers of the node that this process starts during a ``with`` block.
+    """Fork the workers of the nodes that this process starts during a ``with`` block.
 
     Args:
-        folder: For the program.
-        modules: What the server imports, beside `IMPORTED_BY_RAY`.
+        folder: For the program of each node.
+        modules: What the servers import, beside `IMPORTED_BY_RAY`.
     """
-    import pytest
+    from unittest import mock
+
     from ray._private import services
     from ray._private.node import Node
 
-    program, name = folder / "python", f"gblend-tests-{os.getpid()}"
-    program.write_text(f'#!/bin/sh\nexec {shlex.join([sys.executable, "-IS", __file__, name])} "$@"\n')
-    program.chmod(0o700)
     start = services.start_ray_process
+    option = "--python_worker_command="
 
     def start_process(command: list[str], *arguments: Any, **options: Any) -> Any:
-        option = "--python_worker_command="
-        command = [part.replace(f"{option}{sys.executable} ", f"{option}{program} ") for part in command]
+        if any(part.startswith(option) for part in command):
+            name = f"gblend-tests-{os.urandom(8).hex()}"
+            program = folder / name
+            program.write_text(f'#!/bin/sh\nexec {shlex.join([sys.executable, "-IS", __file__, name])} "$@"\n')
+            program.chmod(0o700)
+            raylet = [part.replace(f"{option}{sys.executable} ", f"{option}{program} ") for part in command]
+            command = [sys.executable, "-IS", __file__, "raylet", name, " ".join(modules), *raylet]
         return start(command, *arguments, **options)
 
-    with socket.socket(socket.AF_UNIX) as orders, pytest.MonkeyPatch.context() as patch:
+    with (
+        mock.patch.object(services, "start_ray_process", start_process),
+        mock.patch.object(Node, "start_log_monitor"),  # It reads all logs ten times a second, for nobody.
+    ):
+        yield
+
+
+def become_raylet(name: str, modules: str, *command: str) -> None:
+    """Start the server as a child of the raylet. So the workers of a node descend from its raylet, as without forks."""
+    with socket.socket(socket.AF_UNIX) as orders:  # Only the server keeps it, so orders fail if the server ends.
         orders.bind(f"\0{name}")  # Linux needs no file for it, whose path could be too long.
         orders.listen(100)
         environment = {k: v for k, v in os.environ.items() if k != "PYTHONPATH"} | {"OMP_NUM_THREADS": "1"}
-        line = [sys.executable, __file__, "serve", str(orders.fileno()), *modules]
-        server = subprocess.Popen(line, pass_fds=[orders.fileno()], env=environment)
-        orders.close()  # If the server ends, orders fail instead of waiting.
-        patch.setattr(services, "start_ray_process", start_process)
-        patch.setattr(Node, "start_log_monitor", lambda node: None)  # It reads all logs ten times a second, for nobody.
-        try:
-            yield
-        finally:
-            server.kill()
-            server.wait()
+        line = [sys.executable, __file__, "serve", str(orders.fileno()), str(os.getpid()), *modules.split()]
+        subprocess.Popen(line, pass_fds=[orders.fileno()], env=environment)
+    os.execv(command[0], command)
+
+
+def start_simulated_nodes() -> None:
+    """Be the program of `benchmarks.shared.nodes`."""
+    from benchmarks.shared.nodes import main
+
+    with forked_workers(Path(os.environ["RAY_TMPDIR"]), NODE_LIBRARIES) if can_fork() else nullcontext():
+        main()
 
 
 def start_node(folder: str) -> None:
@@ -102,7 +122,7 @@ def order(name: str, *arguments: str) -> None:
             select.select([os.pidfd_open(worker)], [], [])
 
 
-def serve(descriptor: str, *modules: str) -> None:
+def serve(descriptor: str, raylet_pid: str, *modules: str) -> None:
     """Fork a worker for each order, and kill it when the process that has ordered it ends."""
     sys.path[0] = str(Path(__file__).parents[2])
     gc.disable()
@@ -114,9 +134,8 @@ def serve(descriptor: str, *modules: str) -> None:
     signal.signal(signal.SIGCHLD, signal.SIG_IGN)
     server = socket.socket(fileno=int(descriptor))
     workers: dict[socket.socket, int] = {}
-    parent = os.getppid()
-    while os.getppid() == parent:  # Tests that were killed cannot end this process.
-        for ready in select.select([server, *workers], [], [], 5.0)[0]:
+    while os.getppid() == int(raylet_pid):
+        for ready in select.select([server, *workers], [], [], 1.0)[0]:
             if ready is server:
                 connection, _ = server.accept()
                 try:
@@ -178,6 +197,11 @@ def work(arguments: list[str], environment: dict[str, str], folder: str) -> None
 if __name__ == "__main__":
     if sys.argv[1] == "serve":
         serve(*sys.argv[2:])
+    elif sys.argv[1] == "raylet":
+        become_raylet(*sys.argv[2:])
+    elif sys.argv[1] == "nodes":
+        del sys.argv[1]
+        start_simulated_nodes()
     elif sys.argv[1] == "start":
         start_node(sys.argv.pop(2))
     else:

@@ -12,6 +12,7 @@ from benchmarks.shared.nodes import simulated_nodes
 from benchmarks.shared.processes import descendants
 from gblend.inference.prediction_directory import read_parts
 from tests.support.paths import ROOT
+from tests.support.ray_worker import FORKING_NODES
 from tests.support.simulated_gpu import GATE, picky_run, write_plain_video
 from tests.support.small_classifiers import photo_model, write_photos
 
@@ -41,7 +42,7 @@ def test_a_killed_driver_and_a_killed_node_change_no_row(tmp_path, s3_client, s3
         return {each["Key"]: each["LastModified"] for each in listed}
 
     monkeypatch.setenv("ENCODER_PAUSE_S", "0.3")
-    with simulated_nodes(2) as nodes:
+    with simulated_nodes(2, program=FORKING_NODES) as nodes:
         command = [sys.executable, "-m", "gblend.jobs.predict", "--run", run.path, media, "--out", out]
         with subprocess.Popen(command, cwd=ROOT, env=environment(nodes.address)) as job:
             wait_until(lambda: len(parts()) >= 2, job)
@@ -70,7 +71,7 @@ def test_a_node_without_a_gpu_decodes_for_one_with_a_gpu_and_either_may_be_kille
     gate.mkdir()
     monkeypatch.setenv(GATE, str(gate))
     # The head only runs the driver. The first GPU has the wrong type.
-    with simulated_nodes(1, head_cpus=0) as nodes:
+    with simulated_nodes(1, head_cpus=0, program=FORKING_NODES) as nodes:
         with_cpu = nodes.add(num_cpus=2)  # Of four CPUs, the actor reserves one.
         nodes.add(num_cpus=0, num_gpus=1, resources={"accelerator_type:T4": 1})
         gpu_node = {"num_cpus": 2, "num_gpus": 1, "resources": {"accelerator_type:L4": 1}}
