@@ -7,7 +7,7 @@ BOUNDS_VENV = .venv-$@
 DURATIONS := test-results
 USER_EXTRAS := azure,backbones,demo,gcs,huggingface,lance,lightning,mlflow,onnx,s3,tensorboard,tune,wandb,webdataset
 
-.PHONY: install venv demo demo-ray test test-quick test-slow test-deep compat previous-tests lower-bounds upper-bounds lint types docs clean
+.PHONY: install venv demo demo-ray test test-quick test-slow test-release test-deep compat previous-tests lower-bounds upper-bounds lint types docs clean
 
 # For users: what the README's commands need.
 install: $(USER_STAMP)
@@ -45,12 +45,16 @@ demo-ray: install
 test: venv
 	$(MAKE) --jobs=2 --no-print-directory types lint docs test-quick
 
-# Every test is in exactly one of these two. TESTS selects a part of the slow ones. Both record each test's duration.
+# Every test is in exactly one of these three tiers. TESTS selects a part of the last two. All record each test's duration.
 test-quick: venv
-	$(VENV)/bin/python -m pytest -n 2 -m 'guarantee or not slow' --junitxml $(DURATIONS)/quick.xml
+	$(VENV)/bin/python -m pytest -n 2 -m 'guarantee or not (slow or release)' --junitxml $(DURATIONS)/quick.xml
 
 test-slow: venv
-	GBLEND_TYPE_CHECKS=0 $(VENV)/bin/python -m pytest -n 2 -m 'slow and not guarantee' --junitxml $(DURATIONS)/slow.xml $(TESTS)
+	GBLEND_TYPE_CHECKS=0 $(VENV)/bin/python -m pytest -n 2 -m 'slow and not (guarantee or release)' --junitxml $(DURATIONS)/slow.xml $(TESTS)
+
+# Before a release, and after a change to workers, engines or pins.
+test-release: venv
+	GBLEND_TYPE_CHECKS=0 $(VENV)/bin/python -m pytest -n 2 -m 'release and not guarantee' --junitxml $(DURATIONS)/release.xml $(TESTS)
 
 # The properties with many more cases. `make test-deep SEED=N` repeats a run, and TESTS selects some of them.
 test-deep: venv
@@ -58,7 +62,8 @@ test-deep: venv
 	GBLEND_TYPE_CHECKS=0 GBLEND_DEEP_SEED=$$seed \
 	$(VENV)/bin/python -m pytest -n 2 --timeout 0 --hypothesis-seed $$seed $(or $(TESTS),tests/properties)
 
-# Programs written against earlier releases, and data stored with them, must work with this one. `make test` includes this.
+# Programs written against earlier releases, and data stored with them, must work with this one. `make test` has the
+# oldest and the newest release.
 compat: venv
 	$(VENV)/bin/python -m pytest tests/releases
 

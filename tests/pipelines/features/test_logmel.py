@@ -1,12 +1,12 @@
 """Details of the log-mel. `tests/properties` compares every recipe with an independent reference."""
 
-import librosa
 import numpy as np
 import pytest
 
 import gblend.pipelines.features.logmel
 from gblend.pipelines.features.logmel import logmel
 from gblend.schemas.logmel import LogmelParams, LogmelSpec
+from tests.support.logmel_references import reference_logmel
 from tests.support.media import tone
 
 SPEC = LogmelSpec()
@@ -38,21 +38,15 @@ def test_custom_numbers_that_equal_a_recipe_give_the_same_values():
     np.testing.assert_array_equal(custom, named)
 
 
-@pytest.mark.slow
 def test_custom_numbers_take_effect():
-    """44.1 kHz, 1024 and 512 samples, 64 bands of 50 to 14,000 Hz, against librosa."""
+    """44.1 kHz, 1024 and 512 samples, 64 bands of 50 to 14,000 Hz, against torchaudio's filters."""
     rate = 44_100
     numbers = LogmelParams(
         sample_rate_hz=rate, window_s=1024 / rate, hop_s=512 / rate, fft_samples=2048, mels=64, min_hz=50.0, max_hz=14e3
     )
     samples = tone(1_000, seconds=0.5, rate=rate)
     ours = logmel(samples, duration_s=0.5, spec=LogmelSpec(recipe="custom", custom=numbers))
-    spectrum = librosa.stft(
-        samples.astype(np.float64), n_fft=2048, win_length=1024, hop_length=512, pad_mode="constant", center=True
-    )
-    filters = librosa.filters.mel(sr=rate, n_fft=2048, n_mels=64, fmin=50.0, fmax=14e3, htk=True, norm=None)
-    x = (filters / filters.sum(axis=1, keepdims=True)) @ np.abs(spectrum) ** 2 * 1.0807e9
-    expected = np.where(x > np.e, np.log(np.maximum(x, np.e)), x / np.e).T
+    expected = reference_logmel(samples, numbers)
     np.testing.assert_allclose(ours[:42].astype(np.float64), expected[:42], atol=0.03)
 
 
