@@ -21,6 +21,7 @@ def small_cpu() -> TrainConfig:
     """Train narrow models on small frames, in minutes on two CPU cores.
 
     Unlike in the paper, rules limit the effect of noise on the weights, and all heads together make the prediction.
+    The fused head normalizes each modality, without which it may not learn (`gblend.networks.fused_head`).
     """
     return TrainConfig(
         name="small-cpu",
@@ -28,7 +29,7 @@ def small_cpu() -> TrainConfig:
         epochs=10,
         batch_size=16,
         input=InputConfig(frames=8, frame_step=2, crop_px=32, scale_px=36, mel_frames=100),
-        model=ModelConfig(visual_grid=4),
+        model=ModelConfig(visual_grid=4, audio_width=16, fused_projection=64, fused_layers=1, fused_hidden=128),
         optim=OptimConfig(name="adamw", learning_rate=3e-3, weight_decay=1e-2, schedule="cosine"),
         blend=BlendConfig(holdout_share=0.2, first_epochs=4, next_epochs=3, **ROBUST),
         predict_by="stack",

@@ -117,6 +117,7 @@ NAMES = {
         "sound_mask": "gblend.data.choose_window.window_audio_mask",
     },
     "gblend.data.choose_window": {"sound_mask": "window_audio_mask"},
+    "gblend.networks.fusion": {"fused_head": "gblend.networks.fused_head.fused_head"},
     "gblend.jobs.cli": {"split_speech": "split_output_flags"},
     "gblend.pipelines.sources.build": {"Places": "ManifestPaths"},
     "gblend.process.progress": {

@@ -2,12 +2,12 @@
 
 A setting has the value of the last of these origins that gives it one:
 
-    1  the built-in recipe
+    1  the built-in recipe      with a schedule, the model that it had in the search
     2  the dataset              batch size and modalities of ``features``, the encoders that ``pretrained`` leaves out,
                                 and whether all clips train; the windows that suit the pre-trained encoders
     3  the hardware             precision, micro-batches and BatchNorm, with ``gpus``
     4  work that has begun      what 1 to 3 gave when it began
-    5  the source run           architecture and windows, with ``init``; pooling and eps, with ``model.visual_weights``
+    5  the source run           architecture and windows, with ``init``; pooling, eps or audio width, with weights
     6  a custom recipe          if it is a run, without what 3 chooses
     7  the schedule
     8  the user                 flags, or changes of a configuration in Python
@@ -28,7 +28,12 @@ from gblend.api.gpus import gpu_settings
 from gblend.api.pretrained_dataset import check_features
 from gblend.api.source_settings import with_source_run, with_stored_network
 from gblend.api.training_clips import choose_training_clips, has_choice_of_clips
-from gblend.api.weight_settings import warn_of_other_windows, with_network_of_weights, with_weight_files
+from gblend.api.weight_settings import (
+    warn_of_other_windows,
+    with_network_of_weights,
+    with_weight_files,
+    with_width_of_audio_weights,
+)
 from gblend.config import ComputeConfig, TrainConfig
 from gblend.config.compute_config import GPU_SETTINGS
 from gblend.config.model_config import AFTER_REGRESSION
@@ -36,7 +41,7 @@ from gblend.config.origins import Origin, TracedConfig
 from gblend.config.settings import Settings, setting_of, settings_to_repeat, to_flags
 from gblend.config.stored_recipe import StoredRecipe
 from gblend.config.train_config import Auto
-from gblend.config.versions import BASE_RECIPE, changed_defaults
+from gblend.config.versions import BASE_RECIPE, changed_defaults, former_model
 from gblend.data.annotations import read_folds, with_annotations
 from gblend.errors import InputError
 from gblend.methods.own_settings import TRAIN_ON
@@ -118,12 +123,15 @@ def resolve_settings(
     weights = traced.config.model.visual_weights
     trained = trained_with(weights) if weights and not begun else None  # Finished work does not need the file.
     traced = with_network_of_weights(traced, begun, trained)
+    traced = with_width_of_audio_weights(traced, begun)
     if traced.config.init:
         traced = with_source_run(traced, begun, info, data, out=out, has_folds=bool(fold_column))
     elif not begun or APPLIES_TO in begun:  # Work without this setting trains such encoders whole.
         traced = with_weight_files(traced)
     if begun:
         traced = _with_begun_work(traced, begun, compute, has_multi_label=has_multi_label)
+    if schedule is not None:
+        traced = traced.fill(former_model(schedule.settings_version, recipe=traced.config.base_recipe), Origin.SCHEDULE)
     traced = _with_dataset(traced, info)
     if checks_inputs:
         if not stored:  # A run as a recipe is repeated with its windows.
@@ -187,9 +195,8 @@ def _with_begun_work(
     traced: TracedConfig, begun: dict[str, Any], compute: ComputeConfig, *, has_multi_label: bool
 ) -> TracedConfig:
     """Fill in the values that the dataset, the hardware and the former defaults gave when the work began."""
-    names = changed_defaults(begun, has_multi_label=has_multi_label)
-    names += GPU_SETTINGS if compute.gpus else ()
-    names = [BASE_RECIPE, *filter(traced.is_open, names)]
+    traced = traced.fill(changed_defaults(begun, has_multi_label=has_multi_label), Origin.BEGUN)
+    names = [BASE_RECIPE, *filter(traced.is_open, GPU_SETTINGS if compute.gpus else ())]
     names += ["batch_size"] if isinstance(traced.config.batch_size, Auto) else []
     return traced.set({Origin.BEGUN: {name: begun[name] for name in names if name in begun}})
 

@@ -5,9 +5,10 @@ from dataclasses import replace
 from typing import Any
 
 from gblend.config import ModelConfig, TrainConfig
-from gblend.config.model_config import DEFAULT_EPS, EPS, FINE_TUNING, POOLING
+from gblend.config.model_config import AUDIO_WIDTH, DEFAULT_EPS, EPS, FINE_TUNING, POOLING
 from gblend.config.origins import Origin, TracedConfig
 from gblend.errors import InputError
+from gblend.networks.pretrained import width_of_weights
 from gblend.networks.weight_layouts import TrainedWith
 from gblend.runs.source_run import APPLIES_TO
 
@@ -33,6 +34,19 @@ def with_network_of_weights(traced: TracedConfig, begun: dict[str, Any], trained
     else:
         _log_what_is_taken(model, filled.config.model, trained)
     return filled
+
+
+def with_width_of_audio_weights(traced: TracedConfig, begun: dict[str, Any]) -> TracedConfig:
+    """Fill in the width of ``model.audio_weights``, which may be of a run whose recipe had another one."""
+    model = traced.config.model
+    if model.audio_weights is None or not traced.is_open(AUDIO_WIDTH):
+        return traced
+    if AUDIO_WIDTH in begun:  # Finished work does not need the file.
+        return traced.fill({AUDIO_WIDTH: begun[AUDIO_WIDTH]}, Origin.BEGUN)
+    width = width_of_weights(model.audio_weights, modality="logmel") or model.audio_width
+    if width != model.audio_width:
+        logger.info(f"{model.audio_weights} gets its own width: --model.audio-width {width}")
+    return traced.fill({AUDIO_WIDTH: width}, Origin.WEIGHTS)
 
 
 def _log_what_is_taken(before: ModelConfig, now: ModelConfig, trained: TrainedWith) -> None:

@@ -38,6 +38,8 @@ POOLING = "model.visual_pooling"
 EPS = "model.visual_batch_norm_eps"
 """Name of the setting for the eps of BatchNorm, which no state dict contains either."""
 
+AUDIO_WIDTH = "model.audio_width"
+
 DEFAULT_EPS = 1e-5
 """PyTorch's eps of BatchNorm. The encoder of log-mel always has it, as torchvision's image models do."""
 
@@ -193,7 +195,8 @@ class ModelConfig:
     audio_width: int = 8
     """Channels of the first stage. Each stage doubles them. Published models have 64."""
     audio_weights: str | None = field(default=None, metadata=roles(Role.WEIGHTS))
-    """Pre-trained weights of the encoder of log-mel: a run, or a state dict with torchvision's names."""
+    """Pre-trained weights of the encoder of log-mel: a run, or a state dict with torchvision's names.
+    Unless you set ``audio_width``, a new run takes that of the weights."""
     encoders: EncodersConfig = field(default_factory=EncodersConfig)
     """Encoders instead of the built-in ones."""
     tensor_encoder: Literal["conv", "mlp", "none"] = field(default="conv", metadata=roles(Role.LATER))
@@ -225,6 +228,9 @@ class ModelConfig:
     """Number of hidden layers of the fused head. The paper has 2; with 0, the head is linear."""
     fused_hidden: int = 64
     """Width of the hidden layers of the fused head, and of the output of ``lmf`` and ``tokens``."""
+    fused_projection: int = field(default=0, metadata=roles(Role.LATER))
+    """Before the hidden layers of the fused head, normalize each modality's features and project them to this width.
+    This keeps a modality with many features from stopping the head's learning. 0, as in the paper, leaves it out."""
     fused_dropout: float = 0.0
     """Dropout on the fused features."""
     head_init: Literal["random", "regression"] = field(
@@ -267,6 +273,7 @@ class ModelConfig:
         require(0.0 < self.visual_eps < math.inf, EPS, "positive, or None", self.visual_batch_norm_eps)
         require(0.0 <= self.fused_dropout < 1.0, "model.fused_dropout", "in [0, 1)", self.fused_dropout)
         require(self.fused_layers >= 0, "model.fused_layers", "at least 0", self.fused_layers)
+        require(self.fused_projection >= 0, "model.fused_projection", "at least 0", self.fused_projection)
         is_dropout = len(self.tensor_dropout) == 2 and all(0.0 <= rate < 1.0 for rate in self.tensor_dropout)
         require(is_dropout, "model.tensor_dropout", "two numbers in [0, 1)", list(self.tensor_dropout))
         require_choices(self, "model.")

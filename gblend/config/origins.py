@@ -17,7 +17,7 @@ class Origin(Enum):
     RECIPE = "your recipe"
     DATASET = "the dataset"
     SOURCE = "--init"
-    WEIGHTS = "--model.visual-weights"
+    WEIGHTS = "the pre-trained weights"
     ENCODER = "the pre-trained encoder"
     SCHEDULE = "--schedule"
     HARDWARE = "--gpus"

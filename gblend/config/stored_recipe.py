@@ -59,7 +59,7 @@ def read_recipe(path: str, recipes: Mapping[str, Callable[[], TrainConfig]]) -> 
         method, seed, base = settings.pop("method", None), settings.pop("seed", None), str(settings[BASE_RECIPE])
         require(isinstance(method, str | None), "method", "the name of a method", repr(method))
         require(seed is None or type(seed) is int, "seed", "a whole number", repr(seed))
-        # What an earlier release lacked had the default of its field. The recipes have not changed since version 5.
+        # What an earlier release lacked had the default of its field. Since version 5, the upgrade names those.
         start = recipes[base]() if base in recipes and settings[VERSION_KEY] >= 5 else TrainConfig(name="")
         changes = flatten_settings({name: value for name, value in settings.items() if name not in OF_ONE_RUN})
         return StoredRecipe(config=start.with_settings(changes), method=method, seed=seed, is_of_run=is_of_run)

@@ -10,18 +10,19 @@
         ``blend.encoder_rates`` also applies above the fusion ``mid``
     6   fitted heads keep their features in training, and their model may be the one that a run keeps; the forward pass
         decides the last blocks; windows suit the encoders; other heads stand in for a fused head that lacks a modality
+    7   ``small-cpu`` and ``demo`` have another fused head, and a wider encoder of log-mel
 
 When a default changes what is trained, raise `VERSION` and add the former value to `former_defaults`.
 """
 
 from typing import Any
 
-from gblend.config.model_config import POOLING
+from gblend.config.model_config import AUDIO_WIDTH, POOLING
 from gblend.config.settings import Settings, flatten_settings, nest_settings
 from gblend.errors import InputError
 from gblend.storage.urls import without_signatures
 
-VERSION = 6
+VERSION = 7
 
 FITTED_START = 6
 """First version with the changes that are listed for it above. No setting has their former behavior."""
@@ -52,6 +53,17 @@ FEATURES_OF_VERSION_1 = {
 SAME_POOLING = ("small-cpu", "demo", "features", "ogm-resnet18")
 """Recipes whose pooling has not changed. Any other name may hide ``paper-r3d50``."""
 
+SMALL_MODEL_OF_VERSION_6 = {
+    AUDIO_WIDTH: 8,
+    "model.fused_projection": 0,
+    "model.fused_layers": 2,
+    "model.fused_hidden": 64,
+}
+"""Settings in which ``small-cpu`` and ``demo`` differed from today's. They are the defaults of `ModelConfig`."""
+
+SAME_MODEL = ("features", "pretrained", "paper-r3d50", "ogm-resnet18")
+"""Recipes that version 7 has not changed. Any other name may hide ``small-cpu``."""
+
 
 def version_of(stored: Settings) -> int:
     """Return the version of complete stored settings. Versions 1 and 2 wrote no number, and differ in their keys.
@@ -70,7 +82,7 @@ def version_of(stored: Settings) -> int:
 def former_defaults(version: int, *, recipe: str, has_multi_label: bool) -> dict[str, Any]:
     """Return the settings, by dotted name, that a recipe had in a version and no longer has.
 
-    >>> former_defaults(2, recipe="small-cpu", has_multi_label=True)
+    >>> former_defaults(2, recipe="features", has_multi_label=True)
     {'loss.multi_label': 'mean', 'blend.rivals': 'former'}
     """
     former: dict[str, Any] = {}
@@ -82,7 +94,12 @@ def former_defaults(version: int, *, recipe: str, has_multi_label: bool) -> dict
         former[RIVALS] = "former"
     if version < 5 and recipe not in SAME_POOLING:
         former[POOLING] = "auto"
-    return former
+    return former | former_model(version, recipe=recipe)
+
+
+def former_model(version: int, *, recipe: str) -> dict[str, Any]:
+    """Return the part of `former_defaults` that is the model of ``small-cpu``."""
+    return dict(SMALL_MODEL_OF_VERSION_6) if version < 7 and recipe not in SAME_MODEL else {}
 
 
 def upgrade_settings(stored: Settings, *, has_multi_label: bool) -> dict[str, Any]:
@@ -115,8 +132,13 @@ def unchosen_settings(stored: Settings) -> dict[str, Any]:
     return {name: kept[name] for name, since in ((MULTI_LABEL_LOSS, 3), (RIVALS, 4)) if kept[VERSION_KEY] < since}
 
 
-def changed_defaults(begun: Settings, *, has_multi_label: bool) -> list[str]:
-    """Name the settings whose defaults have changed since work with these upgraded, flat settings began."""
-    names = [*former_defaults(begun[VERSION_KEY], recipe=begun[BASE_RECIPE], has_multi_label=has_multi_label)]
+def changed_defaults(begun: Settings, *, has_multi_label: bool) -> dict[str, Any]:
+    """Return the settings whose defaults have changed since work with these upgraded, flat settings began.
+
+    They have the values of that work. ``begun`` lacks a part of the model if its method had its own value for it.
+    """
+    former = former_defaults(begun[VERSION_KEY], recipe=begun[BASE_RECIPE], has_multi_label=has_multi_label)
     # Releases that wrote no version may have continued the work of an earlier one, without a limit on V.
-    return [*names, HOLDOUT_LIMIT] if begun.get(HOLDOUT_LIMIT) == 0 else names
+    names = [*former, HOLDOUT_LIMIT] if begun.get(HOLDOUT_LIMIT) == 0 else former
+    model = former_model(begun[VERSION_KEY], recipe=begun[BASE_RECIPE])
+    return model | {name: begun[name] for name in names if name in begun}

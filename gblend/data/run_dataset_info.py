@@ -13,15 +13,14 @@ from typing import Any
 
 from gblend.config.settings import changed_settings, flatten_settings, setting_differences, to_flags
 from gblend.data.clip_index import resolve_modalities
+from gblend.data.clip_lengths import sample_lengths_s
 from gblend.data.embedding_source import EmbeddingSource, read_embedding_sources
 from gblend.errors import InputError
 from gblend.schemas import DatasetInfo, FeatureSpec, Task, TensorSpec
 from gblend.schemas.heads import tasks_by_key
-from gblend.schemas.layout import CLIPS_FILE
 from gblend.schemas.task import tasks_from_json
 from gblend.schemas.tensor import MOST_STEPS
-from gblend.storage.dataset_files import read_dataset_info, read_shard_table
-from gblend.storage.files import Store
+from gblend.storage.dataset_files import read_dataset_info
 
 logger = logging.getLogger(__name__)
 
@@ -67,11 +66,7 @@ class RunDatasetInfo:
         encoders = {name: source for name, source in read_embedding_sources(data, info).items() if name in self.columns}
         if all(source.column for source in encoders.values()):
             return replace(self, encoders=encoders)
-        shards = [shard.name for shard in info.shards if shard.clips]
-        tables = (
-            read_shard_table(Store(data), shard, CLIPS_FILE) for shard in shards[:: math.ceil(len(shards) / MAX_SHARDS)]
-        )
-        lengths_s = [length_s for table in tables for length_s in table["duration_s"].to_pylist()]
+        lengths_s = sample_lengths_s(data, info, max_shards=MAX_SHARDS)
         return replace(self, encoders=encoders, clip_s=statistics.median(lengths_s), longest_clip_s=max(lengths_s))
 
     def with_averaging(self) -> "RunDatasetInfo":

@@ -20,9 +20,12 @@ import torch
 import torch.nn.functional as F
 from torch import Tensor, nn
 
+from gblend.aliases import old_names
 from gblend.config import ModelConfig
 from gblend.config.custom_code import import_callable
 from gblend.errors import InputError
+
+__getattr__ = old_names(__name__)
 
 FEATURE_MEANS = "feature_means"
 """Name of the buffer of a `FillingFusion`."""
@@ -267,12 +270,3 @@ def make_late_fusion(dims: Sequence[int], config: ModelConfig) -> nn.Module:
             "its output (an int)"
         )
     return fusion
-
-
-def fused_head(input_dim: int, classes: int, config: ModelConfig) -> nn.Sequential:
-    """Return the head that maps fused features to logits, by default through two hidden layers (paper, section 4)."""
-    layers: list[nn.Module] = [nn.Dropout(config.fused_dropout)]
-    for _ in range(config.fused_layers):
-        layers += [nn.Linear(input_dim, config.fused_hidden), nn.ReLU()]
-        input_dim = config.fused_hidden
-    return nn.Sequential(*layers, nn.Linear(input_dim, classes))

@@ -34,13 +34,13 @@ from gblend.networks.backbones.encoder import (
 from gblend.networks.backbones.forward_order import forward_order
 from gblend.networks.batch_norm import must_call
 from gblend.networks.encoders import DIMS, make_encoder
+from gblend.networks.fused_head import fused_head
 from gblend.networks.fusion import (
     FEATURE_MEANS,
     LATE_FUSIONS,
     Concat,
     FillingFusion,
     MidConcat,
-    fused_head,
     make_late_fusion,
 )
 from gblend.networks.resnet import Trunk
@@ -470,6 +470,7 @@ def make_model(
         heads: dict[str, nn.Module] = {
             name: nn.Linear(encoder.output_dim, outputs) for name, encoder in encoders.items()
         }
+        dims = [encoder.output_dim for encoder in encoders.values()]
         if config.fusion == "mid":
             trunks = _require_trunks(encoders)
             starts = {name: trunk.start(config.mid_stages) for name, trunk in trunks.items()}
@@ -479,8 +480,8 @@ def make_model(
             )
         else:
             starts, ends = encoders, {}
-            fusion = make_late_fusion([encoder.output_dim for encoder in encoders.values()], config)
-        heads[FUSED] = fused_head(cast(int, fusion.output_dim), outputs, config)
+            fusion = make_late_fusion(dims, config)
+        heads[FUSED] = fused_head(cast(int, fusion.output_dim), outputs, config, dims)
     has_means = (is_new and config.head_init == "regression") or f"fusion.{FEATURE_MEANS}" in (stored or {})
     if has_means and isinstance(fusion, FillingFusion):
         fusion.set_means()

@@ -31,6 +31,7 @@ from gblend.storage.web_cache import cached_download
 logger = logging.getLogger(__name__)
 
 FIRST_RENORMALIZATION = f"stem.0.{RENORMALIZATION}"
+FIRST_BLOCK_NORM = "stages.0.0.convs.0.1.weight"
 
 
 def load_pretrained(trunk: Trunk, path: str, *, modality: str = "rgb") -> TrainedWith | None:
@@ -91,6 +92,14 @@ def trained_with(path: str) -> TrainedWith | None:
     """Return what the visual network of some weights had; None if neither a run nor the file's layout tells it."""
     path = hide_signature(path)
     return _of_run(path) or convert_layout(_read(path), path=path)[1]
+
+
+def width_of_weights(path: str, *, modality: str) -> int | None:
+    """Return the channels of the first stage of the trunk in a file; None if it has no such stage."""
+    path = hide_signature(path)
+    file = _read(path)
+    weights = _encoder_of_run(modality, file.state, path) or convert_layout(file, path=path)[0]
+    return len(weights[FIRST_BLOCK_NORM]) if FIRST_BLOCK_NORM in weights else None
 
 
 def _of_run(path: str) -> TrainedWith | None:

@@ -16,6 +16,7 @@ from gblend.config import ComputeConfig, TrainConfig
 from gblend.config.custom_code import MOVE_TO_MODULE, require_importable
 from gblend.config.versions import VERSION
 from gblend.data.batches import training_batches
+from gblend.data.clip_lengths import short_clip_notes
 from gblend.data.run_data import RunData, load_run_data
 from gblend.data.shared_loader import LoaderSettings
 from gblend.data.stored_clip_dataset import StoredClipDataset
@@ -193,6 +194,7 @@ def make_plan(
     version = version_of_job(group, (run.directory for run in runs))
     start, leaks = _describe_source(loaded, config, data, version) if config.init and unfinished else ("", [])
     networks = [_check_network(loaded, own, compute, unfinished, version) for own in variants.values()]
+    padding = short_clip_notes(data, config.input, modalities) if unfinished else []
     return Plan(
         data=data,
         # Labels may be corrected while the runs are trained, and all of them need the same ones.
@@ -203,7 +205,7 @@ def make_plan(
         clips_bytes=loaded.train.memory_bytes() if isinstance(loaded.train, StoredClipDataset) else 0,
         test=test,
         splits=tuple(loaded.splits),
-        notes=(*loaded.notes, *leaks),
+        notes=(*loaded.notes, *padding, *leaks),
         leaks=tuple(leaks),
         start=start,
         group=group,

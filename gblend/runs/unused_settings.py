@@ -147,8 +147,10 @@ def _of_encoders(config: TrainConfig, read: set[str], facts: RunFacts) -> Unused
 def _of_fusion(method: Method, config: TrainConfig) -> Unused:
     model = config.model
     if method.is_unimodal or method.is_ensemble:
-        names = ["model.fusion", "model.fused_layers", "model.fused_hidden", "model.fused_dropout"]
+        names = ["model.fusion", *(f"model.fused_{name}" for name in ("layers", "hidden", "projection", "dropout"))]
         yield [*names, *(name for own in FUSION_SETTINGS.values() for name in own)], "without a fused head"
+    if not model.fused_layers:
+        yield ["model.fused_projection"], "in a linear head; add --model.fused-layers 2"
     if "model.fusion" in config.custom_code():
         return
     for fusion, own in FUSION_SETTINGS.items():

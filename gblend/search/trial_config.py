@@ -8,7 +8,7 @@ former recipe, which was tuned.
 import json
 import posixpath
 from collections.abc import Collection, Mapping
-from dataclasses import dataclass, replace
+from dataclasses import dataclass, field, replace
 from typing import Any
 
 from gblend.config import BlendConfig, TrainConfig
@@ -46,8 +46,12 @@ class TrialConfig:
     """Name of a method that trains a multimodal model. It can be given as a `gblend.Method`, too."""
     settings: dict[str, Any]
     """Values by dotted name, for example ``blend.first_epochs``."""
+    settings_version: int = field(compare=False, repr=False)
+    """Version of the recipe that was searched (`gblend.config.versions`)."""
 
-    def __init__(self, *, method: MethodLike, settings: Mapping[str, Any] | None = None) -> None:
+    def __init__(
+        self, *, method: MethodLike, settings: Mapping[str, Any] | None = None, settings_version: int = VERSION
+    ) -> None:
         name, own = split_settings(method_name(method))  # The controls of a search must get these settings, too.
         found = find_method(name)
         if found.heads not in ("all", "fused") or found.has_solver or isinstance(found, Average):
@@ -55,6 +59,7 @@ class TrialConfig:
         object.__setattr__(self, "method", name)
         given = {key: hide_signature(v) if isinstance(v, str) else v for key, v in (settings or {}).items()}
         object.__setattr__(self, "settings", given | own)
+        object.__setattr__(self, "settings_version", settings_version)
 
     def config(self, recipe: TrainConfig) -> TrainConfig:
         """Return the recipe's configuration with these settings.
@@ -87,7 +92,7 @@ class TrialConfig:
     def from_json(cls, values: Mapping[str, Any]) -> "TrialConfig":
         """Read the result of `to_json`.
 
-        Other keys are ignored.
+        Other keys are ignored, except for the version of a schedule.
 
         >>> weights = TrialConfig(method="fixed", settings={"blend.fixed_weights": (0.5, 0.5)})
         >>> TrialConfig.from_json(weights.to_json()) == weights
@@ -96,7 +101,7 @@ class TrialConfig:
         settings = {
             name: tuple(value) if isinstance(value, list) else value for name, value in dict(values["settings"]).items()
         }
-        return cls(method=values["method"], settings=settings)
+        return cls(method=values["method"], settings=settings, settings_version=values.get(VERSION_KEY, VERSION))
 
 
 def write_schedule(path: str, winner: TrialConfig, *, about: Mapping[str, Any], version: int = VERSION) -> None:

@@ -9,7 +9,7 @@ from typing import Any
 
 from gblend.config.compute_config import GPU_SETTINGS
 from gblend.config.settings import LATER_SETTINGS
-from gblend.config.versions import HOLDOUT_LIMIT, RIVALS, VERSION_KEY, former_defaults, version_of
+from gblend.config.versions import HOLDOUT_LIMIT, RIVALS, VERSION_KEY, former_defaults, former_model, version_of
 from gblend.methods import Equal, Online, method_of_row
 from gblend.schemas.run import CONFIG_FILE, RESULT_FILE
 from gblend.scoring.head_metrics import MEAN_OF_TASKS
@@ -39,11 +39,12 @@ def upgrade_schedule(path: str, values: Mapping[str, Any], *, for_gpus: bool) ->
     ``for_gpus`` leaves out what ``--gpus`` may have chosen in a search of 0.5.0, which did not record that.
     """
     settings, about = dict(values["settings"]), values.get("about", {})
-    former = former_defaults(
-        _schedule_version(path, values),
-        recipe=about.get("recipe", ""),
-        has_multi_label=not {"mAP", MEAN_OF_TASKS}.isdisjoint(about.get("val", ())),
-    )
+    version = _schedule_version(path, values)
+    recipe = about.get("recipe", "")
+    has_multi_label = not {"mAP", MEAN_OF_TASKS}.isdisjoint(about.get("val", ()))
+    former = former_defaults(version, recipe=recipe, has_multi_label=has_multi_label)
+    for name in former_model(version, recipe=recipe):  # They must not replace a custom recipe's, or a source run's.
+        del former[name]
     former.pop(HOLDOUT_LIMIT, None)  # The size of V is a choice of clips.
     if not method_of_row(values["method"]).has_former_variant:
         former.pop(RIVALS, None)
@@ -51,7 +52,7 @@ def upgrade_schedule(path: str, values: Mapping[str, Any], *, for_gpus: bool) ->
         if dropped := [name for name in GPU_SETTINGS if name in settings]:
             logger.info(f"--gpus chooses {', '.join(dropped)} again; to keep the values of {path}, give flags")
         settings = {name: value for name, value in settings.items() if name not in dropped}
-    return {**values, "settings": former | settings}
+    return {**values, VERSION_KEY: version, "settings": former | settings}
 
 
 def _schedule_version(path: str, values: Mapping[str, Any]) -> int:

@@ -79,6 +79,7 @@ VALUES = {
     "model.token_heads": 2,
     "model.fused_layers": 1,
     "model.fused_hidden": 12,
+    "model.fused_projection": 6,
     "model.fused_dropout": 0.3,
     "optim.learning_rate": 0.03,
     "optim.momentum": 0.5,
@@ -223,7 +224,8 @@ COMPARED_EXACTLY = """
     model.visual_block model.visual_depth model.visual_layers model.visual_residual model.visual_width model.visual_grid
     model.r2plus1d_middle model.audio_stem model.audio_depth model.audio_layers model.audio_residual model.audio_width
     model.tensor_encoder model.tensor_width model.fusion model.se_reduction model.nl_reduction model.lmf_rank
-    model.token_layers model.fused_layers model.fused_hidden model.encoders.rgb model.encoders.waveform
+    model.token_layers model.fused_layers model.fused_hidden model.fused_projection
+    model.encoders.rgb model.encoders.waveform
     model.encoders.trained model.encoders.last_blocks model.encoders.learning_rate_factor
     optim.name optim.learning_rate optim.momentum optim.weight_decay optim.schedule optim.milestones optim.warmup_epochs
     optim.clip_norm loss.label_smoothing loss.class_weights loss.callable loss.multi_label

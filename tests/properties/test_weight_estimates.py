@@ -27,6 +27,7 @@ from tests.support.trained_runs import estimates_of, parameters, train_run
 pytestmark = pytest.mark.slow
 
 OF_ALL = {
+    "model.fused_layers": [0],  # In so many steps, rounding could put a ReLU on the other side of zero.
     "epochs": [5, 6],
     "blend.first_epochs": [2, 3],
     "blend.next_epochs": [1, 2],

@@ -111,7 +111,10 @@ def draw_problem(seed):
         micro_batches=rng.randint(1, 3),
         missing="zero" if missing else "drop",
         model=gb.ModelConfig(
-            encoders=gb.EncodersConfig(other=dict.fromkeys(modalities, f"{__name__}:Encoder")), fused_layers=0
+            encoders=gb.EncodersConfig(other=dict.fromkeys(modalities, f"{__name__}:Encoder")),
+            fused_layers=rng.randint(0, 1),
+            fused_projection=4,
+            fused_hidden=8,
         ),
         loss=gb.LossConfig(label_smoothing=rng.choice([0.0, 0.2])),
         optim=gb.OptimConfig(learning_rate=0.5, weight_decay=0.0, clip_norm=1e6),
@@ -144,13 +147,25 @@ def predict(parameters, clips, head):
 
     key, branch = head
     counted = clips.labels[key].reshape(len(clips), -1)[:, 0] >= 0
-    if branch == "fused":
+    if branch == "fused" and "heads.fused.4.weight" in parameters:
+        parts = [
+            linear(normalized(features(name)), f"heads.fused.1.layers.{at}") for at, name in enumerate(clips.inputs)
+        ]
+        logits = linear(linear(torch.cat(parts, dim=1), "heads.fused.2").relu(), "heads.fused.4")
+    elif branch == "fused":
         logits = linear(torch.cat([features(name) for name in clips.inputs], dim=1), "heads.fused.1")
     else:
         logits = linear(features(branch), f"heads.{branch}")
         counted &= clips.present[branch]
     by_task = logits.split([len(task.classes) for task in clips.tasks.values()], dim=1)
     return by_task[list(clips.tasks).index(key)][counted], clips.labels[key][counted]
+
+
+def normalized(x):
+    """Return the input of a projection from five features to four."""
+    mean = x.sum(dim=1, keepdim=True) / 7
+    variance = (x.square().sum(dim=1, keepdim=True) + 2) / 7 - mean**2
+    return (x - mean) / (variance + 1e-5).sqrt() * math.sqrt(4 / 5)
 
 
 def training_loss(logits, labels, smoothing):
