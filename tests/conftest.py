@@ -71,7 +71,19 @@ def kind_of(file: Path) -> str:
     for fixture in EXPENSIVE:
         if re.search(rf"def \w+\([^)]*\b{fixture}\b", text):
             return fixture
-    return "slow" if "pytest.mark.slow" in text else ""
+    return "slow" if re.search(r"pytest\.mark\.(slow|release)", text) else ""
+
+
+def turn_of(file: Path) -> tuple[int, int]:
+    """Return the key by which files are ordered.
+
+    The cluster of `ray_session` takes CPU time from its start to the end of the tests. So it starts after the
+    `FIRST_FOLDERS`, when enough short files remain to keep the other process busy.
+    """
+    kind = kind_of(file)
+    if kind == "slow" and file.parent in FIRST_FOLDERS:
+        return 1, FIRST_FOLDERS.index(file.parent)
+    return {"undisturbed": 0, "job_server": 0, "ray_session": 2, "slow": 3, "": 4}[kind], 0
 
 
 @pytest.hookimpl(optionalhook=True)
@@ -102,8 +114,7 @@ def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item
         if not {*EXPENSIVE, "s3_server"}.isdisjoint(getattr(item, "fixturenames", ())):
             item.add_marker(pytest.mark.slow)
     if hasattr(config, "workerinput"):
-        kinds, folders = [*EXPENSIVE, "slow", ""], {folder: at for at, folder in enumerate(FIRST_FOLDERS)}
-        items.sort(key=lambda item: (kinds.index(kind_of(item.path)), folders.get(item.path.parent, len(folders))))
+        items.sort(key=lambda item: turn_of(item.path))
 
 
 @pytest.hookimpl(wrapper=True)

@@ -176,6 +176,7 @@ def test_the_guide_for_audioset_leads_from_the_download_to_the_report(tmp_path, 
     assert_scored_on_ten_windows(tmp_path / "comparison", "mAP")
 
 
+@pytest.mark.release
 @pytest.mark.in_process
 def test_the_guide_for_audioset_learns_from_the_whole_clip_of_audio_alone(tmp_path, capsys):
     """A class is a sound in the first or the last second, so no shorter window has both."""
@@ -193,6 +194,7 @@ def test_the_guide_for_audioset_learns_from_the_whole_clip_of_audio_alone(tmp_pa
     assert gb.load_run(tmp_path / "audio-run").scores["test"] == 1.0
 
 
+@pytest.mark.release
 @pytest.mark.in_process
 def test_the_guide_for_epic_kitchens_leads_from_public_weights_to_the_submission(tmp_path, monkeypatch, capsys):
     epic_kitchens(tmp_path)
@@ -260,6 +262,7 @@ def verbs_and_nouns(rng, clips):
     return labels, np.hstack([np.eye(97)[verbs], np.eye(300)[nouns]])
 
 
+@pytest.mark.release
 @pytest.mark.parametrize(
     ("guide", "labels_of", "blending"),
     [

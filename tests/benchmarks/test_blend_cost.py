@@ -5,7 +5,7 @@ import pytest
 from benchmarks.speed.blend_cost import settings, train, write_clips
 from gblend.data.run_data import load_run_data
 
-pytestmark = pytest.mark.slow
+pytestmark = pytest.mark.release
 
 
 @pytest.fixture(scope="module")

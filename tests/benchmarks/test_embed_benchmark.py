@@ -7,7 +7,7 @@ from benchmarks.speed.embed import run_job, run_loop, write_clips
 from gblend.data.shard_reader import ClipReader
 from gblend.storage.dataset_files import read_dataset_info
 
-pytestmark = pytest.mark.slow
+pytestmark = pytest.mark.release
 
 
 def test_a_plain_loop_makes_the_features_of_the_job(tmp_path):

@@ -1,10 +1,13 @@
 """The FLOPs of a training step are those that one counts by hand."""
 
 import numpy as np
+import pytest
 
 from benchmarks.speed.flops import training_flops
 from gblend.config import ModelConfig
 from gblend.networks.model import make_model
+
+pytestmark = pytest.mark.release
 
 
 def test_flops_of_a_small_network():

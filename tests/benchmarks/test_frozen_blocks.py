@@ -7,7 +7,7 @@ from gblend.networks.model import make_model
 from tests.support.audio_models import write_whisper
 from tests.support.image_models import write_dinov2
 
-pytestmark = pytest.mark.slow
+pytestmark = pytest.mark.release
 
 
 def test_cached_blocks_give_the_same_logits_and_are_computed_once(tmp_path):

@@ -6,6 +6,8 @@ from benchmarks.speed.loader import ENTROPY, TASKS, PlainLoop, Task, require_sam
 from gblend.data.batches import training_batches, training_loader
 from gblend.data.run_data import load_run_data
 
+pytestmark = pytest.mark.release
+
 
 @pytest.fixture(scope="module")
 def clips(tmp_path_factory):

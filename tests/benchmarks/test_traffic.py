@@ -4,8 +4,9 @@ import pytest
 
 from benchmarks.speed.traffic import count_step
 
+pytestmark = pytest.mark.release
 
-@pytest.mark.slow
+
 def test_synchronized_batch_norm_on_a_gpu_moves_about_the_bytes_of_local_batch_norm():
     local, sync = count_step("local"), count_step("sync")
     assert 30e9 < local.bytes < sync.bytes < 1.2 * local.bytes

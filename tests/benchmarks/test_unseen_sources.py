@@ -10,7 +10,7 @@ import gblend as gb
 from benchmarks.studies import unseen_sources
 from tests.support.tone_videos import RGB, SETTINGS, write_videos
 
-pytestmark = [pytest.mark.slow, pytest.mark.in_process]
+pytestmark = [pytest.mark.in_process, pytest.mark.release]
 
 
 def test_hits_belong_to_their_sources_and_give_the_scores_of_the_runs(tmp_path, monkeypatch):

@@ -30,7 +30,7 @@ STORED = RgbSpec(fps=2.0, short_side_px=16)
 
 __all__ = ["in_empty_folder", "short_epochs", "tiny"]
 
-pytestmark = pytest.mark.slow
+pytestmark = [pytest.mark.slow, pytest.mark.in_process]
 
 
 def times_of(folder: str, pattern: str) -> dict[Path, int]:

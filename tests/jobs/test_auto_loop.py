@@ -27,7 +27,7 @@ from tests.support.media import gray_level, steady, write_media
 
 __all__ = ["in_empty_folder", "short_epochs", "tiny"]
 
-pytestmark = [pytest.mark.slow, pytest.mark.usefixtures("short_epochs")]
+pytestmark = [pytest.mark.slow, pytest.mark.usefixtures("short_epochs"), pytest.mark.in_process]
 
 
 def read_rows(path):

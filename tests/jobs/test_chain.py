@@ -2,13 +2,11 @@
 
 import csv
 import json
-from collections.abc import Iterator
 from pathlib import Path
 
 import fsspec
 import numpy as np
 import pytest
-import ray
 
 from gblend.config import BlendConfig, ComputeConfig, InputConfig, ModelConfig, OptimConfig, TrainConfig
 from gblend.jobs.cli import main
@@ -22,7 +20,7 @@ from gblend.schemas.features import FlowSpec, RgbSpec
 from tests.support.interrupted_runs import assert_same_files
 from tests.support.media import gray_level, steady, tone, write_media
 
-pytestmark = pytest.mark.report
+pytestmark = [pytest.mark.report, pytest.mark.slow]
 
 LABELS = ("low", "middle", "high")
 METHODS = (
@@ -48,7 +46,7 @@ CONFIG = TrainConfig(
 
 
 @pytest.fixture(scope="module")
-def data(tmp_path_factory, ray_session) -> str:
+def data(tmp_path_factory) -> str:
     """Brightness and pitch both follow the label; one clip has no audio."""
     root = tmp_path_factory.mktemp("chain")
     rows, rng = [], np.random.default_rng(0)
@@ -82,15 +80,7 @@ def data(tmp_path_factory, ray_session) -> str:
 
 
 @pytest.fixture(scope="module")
-def disconnected(data) -> Iterator[None]:
-    """Let jobs train as in a process of their own, which has not connected to the cluster that made the data."""
-    with pytest.MonkeyPatch.context() as patch:
-        patch.setattr(ray, "is_initialized", lambda: False)
-        yield
-
-
-@pytest.fixture(scope="module")
-def comparison(data, disconnected, tmp_path_factory) -> Path:
+def comparison(data, tmp_path_factory) -> Path:
     out = tmp_path_factory.mktemp("comparison")
     report = compare(config=CONFIG, data=data, out=str(out), seeds=(0,))
     assert report.place == f"{out}/report.html"
@@ -98,7 +88,6 @@ def comparison(data, disconnected, tmp_path_factory) -> Path:
     return out
 
 
-@pytest.mark.slow
 def test_every_method_is_in_the_table_and_the_report(comparison):
     table = json.loads((comparison / "table.json").read_text())
     assert {row["method"] for row in table["rows"]} == set(METHODS)
@@ -107,20 +96,17 @@ def test_every_method_is_in_the_table_and_the_report(comparison):
         assert method in page
 
 
-@pytest.mark.slow
 def test_every_run_has_scored_every_test_clip(comparison):
     for run in read_runs(str(comparison)):
         assert all(score.count == 9 for score in run.result.scores["test"].values())
 
 
-@pytest.mark.slow
 def test_the_clip_without_audio_is_left_out_and_counted(comparison):
     for run in read_runs(str(comparison)):
         assert run.result.excluded_clips == {"train": 1, "val": 0, "test": 0}
         assert run.result.train_clips + run.result.heldout_clips == 23
 
 
-@pytest.mark.slow
 def test_offline_took_its_start_and_end_losses_from_the_baselines(comparison):
     runs = {run.result.method: run for run in read_runs(str(comparison))}
     (estimate,) = runs["offline"].estimates
@@ -131,7 +117,6 @@ def test_offline_took_its_start_and_end_losses_from_the_baselines(comparison):
         assert estimate.end_train[at] == history[-1].train[head].loss_nats
 
 
-@pytest.mark.slow
 def test_a_second_comparison_keeps_the_finished_runs(comparison, data):
     before = {path: path.stat().st_mtime_ns for path in comparison.glob("runs/*/result.json")}
     assert len(before) == len(METHODS)
@@ -140,7 +125,7 @@ def test_a_second_comparison_keeps_the_finished_runs(comparison, data):
 
 
 @pytest.fixture(scope="module")
-def trained(data, disconnected, s3_client, tmp_path_factory) -> Path:
+def trained(data, s3_client, tmp_path_factory) -> Path:
     """A copy of an offline run. Clips and run are on S3."""
     s3_client.create_bucket(Bucket="chain")
     for file in Path(data).rglob("*"):
@@ -154,7 +139,6 @@ def trained(data, disconnected, s3_client, tmp_path_factory) -> Path:
     return place / "run"
 
 
-@pytest.mark.slow
 def test_train_writes_one_run_with_its_report_and_keeps_the_probes_below_it(trained):
     names = {path.name for path in trained.iterdir()}
     assert names >= {"config.json", "history.jsonl", "weights.jsonl", "result.json", "checkpoint.pt", "report.html"}
@@ -162,7 +146,6 @@ def test_train_writes_one_run_with_its_report_and_keeps_the_probes_below_it(trai
     assert probes == {"uni-rgb-s0", "uni-logmel-s0", "naive-s0"}
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("run", ["uni-rgb-s0", "naive-s0"])
 def test_a_run_on_s3_is_the_one_on_a_disk(trained, comparison, run):
     # Where the clips are is in its settings.

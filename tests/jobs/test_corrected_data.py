@@ -23,6 +23,8 @@ from gblend.search.final_comparison import plan_rows
 from gblend.search.trial_config import TrialConfig
 from gblend.storage.documents import read_json, write_json
 
+pytestmark = pytest.mark.in_process
+
 
 def make_data(root, table: pd.DataFrame) -> str:
     path, data = str(root / "clips.csv"), str(root / "data")

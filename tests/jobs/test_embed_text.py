@@ -14,6 +14,8 @@ from gblend.data.shard_reader import ClipReader
 from gblend.jobs.cli import main
 from gblend.storage.dataset_files import read_dataset_info
 
+pytestmark = pytest.mark.in_process
+
 ENCODER = "tests.jobs.test_embed_text:letters"
 TITLES = ["a cat", "", "dogs", None, "a b", "bb", "ab", "b"]
 

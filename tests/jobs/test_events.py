@@ -12,6 +12,8 @@ from tests.support.commands import commands_in
 from tests.support.event_videos import random_events, write_event_video
 from tests.support.paths import ROOT
 
+pytestmark = pytest.mark.in_process
+
 VIDEOS = ("sea", "wood", "lake", "town", "farm", "hill", "road")
 SECONDS = 30.0
 SMALLER = {

@@ -19,7 +19,7 @@ from gblend.search.trial_files import load_trials
 from tests.support import ray_worker
 from tests.support.own_folders import LOSS, write_folders
 
-pytestmark = [pytest.mark.slow, pytest.mark.timeout(1500)]
+pytestmark = [pytest.mark.timeout(1500), pytest.mark.release]
 
 FEATURES = "--modalities rgb logmel --rgb.fps 8 --rgb.short-side-px 32"
 MODEL = "demo --input.frames 2 --batch-size 8"

@@ -86,7 +86,7 @@ def test_every_private_cluster_has_a_new_token_and_that_of_the_user_holds_afterw
         assert json.loads(job.communicate("\n")[0]) == [USERS_TOKEN, []]
 
 
-@pytest.mark.slow
+@pytest.mark.release
 def test_under_uv_run_workers_are_in_the_current_folder_and_not_in_an_upload_of_it(tmp_path):
     with (tmp_path / "footage.mp4").open("wb") as video:
         video.truncate(600 * 2**20)  # More than Ray uploads.

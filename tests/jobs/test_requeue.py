@@ -81,7 +81,7 @@ def test_a_job_that_slurm_ends_loses_no_step_and_goes_on_with_another_copy_of_it
     assert not list(run.glob(".*"))
 
 
-@pytest.mark.slow
+@pytest.mark.release
 @pytest.mark.parametrize("workers", [1, 2])
 def test_workers_on_a_cluster_save_when_the_driver_gets_sigterm(tmp_path, ray_session, workers):
     """An epoch is longer than the test, so only the signal can cause a save within it."""

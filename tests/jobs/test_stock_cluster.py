@@ -125,7 +125,7 @@ def stock_python(folder: Path) -> tuple[Path, dict[str, str]]:
     return folder / "bin/python", {"PIP_NO_INDEX": "1", "PIP_NO_BUILD_ISOLATION": "0"}  # For pip, 0 turns it off.
 
 
-@pytest.mark.slow
+@pytest.mark.release
 @pytest.mark.timeout(2400)
 def test_the_commands_of_the_manual_lead_from_videos_to_right_predictions(tmp_path):
     python, variables = stock_python(tmp_path / "environment")

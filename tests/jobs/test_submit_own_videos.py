@@ -12,7 +12,7 @@ from tests.support.default_encoders import write_class_folders, write_encoders
 from tests.support.trained_runs import history_of
 from tests.test_guides import guide_commands, with_flags
 
-pytestmark = [pytest.mark.slow, pytest.mark.timeout(900)]
+pytestmark = [pytest.mark.timeout(900), pytest.mark.release]
 
 
 def test_the_guide_leads_from_a_folder_to_predictions_of_both_models(job_server, tmp_path):

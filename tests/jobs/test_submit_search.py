@@ -22,7 +22,7 @@ from tests.support.media import steady, tone, write_media
 from tests.support.small_classifiers import BLUE, RED, image
 from tests.test_guides import ONE_CPU, SMALL, guide_commands, with_flags, write_table
 
-pytestmark = [pytest.mark.slow, pytest.mark.timeout(1500)]
+pytestmark = [pytest.mark.timeout(1500), pytest.mark.release]
 
 CLASSES = ("drumming", "juggling", "whistling", "yoga")
 COLOURS = (RED, BLUE, (40, 220, 40), (240, 240, 240))

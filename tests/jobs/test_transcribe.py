@@ -124,6 +124,7 @@ def say_b(audio, rate_hz):
     return [(0.0, 0.1, "b")]
 
 
+@pytest.mark.release
 def test_workers_of_ray_write_the_same_text(ray_session, data, tmp_path, monkeypatch):
     here = str(shutil.copytree(data, tmp_path / "here"))
     with monkeypatch.context() as without_cluster:

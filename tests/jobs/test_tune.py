@@ -64,7 +64,7 @@ class WorkerHere:
         """End at once."""
 
 
-@pytest.mark.slow
+@pytest.mark.release
 def test_the_worse_trial_of_a_population_copies_the_better_one_and_both_can_be_trained_from_the_start(
     data, tmp_path, ray_session
 ):
@@ -96,7 +96,7 @@ class StopAll(FIFOScheduler):
         return TrialScheduler.STOP
 
 
-@pytest.mark.slow
+@pytest.mark.release
 def test_a_group_of_workers_goes_on_with_the_next_trial_when_one_is_stopped(data, tmp_path, monkeypatch, ray_session):
     monkeypatch.setattr(module, "make_scheduler", lambda name: StopAll())
     config, compute = replace(CONFIG, epochs=10), replace(COMPUTE, workers=2)

@@ -12,6 +12,8 @@ import gblend as gb
 from gblend.search.winner import final_runs
 from tests.jobs.test_tune_result import DAY_S, FEATURES, LABELS
 
+pytestmark = pytest.mark.release
+
 FLAGS = {"epochs": 3, "min_epoch_steps": 0, "batch_size": 8, "model.tensor_width": 16, "optim.learning_rate": 1e-3}
 
 

@@ -447,6 +447,7 @@ def test_a_dataset_of_frames_grows_and_follows_its_frames_and_their_rate(root, t
     assert all("differ in length" in note for note in pq.read_table(data / "ledger.parquet")["message"].to_pylist())
 
 
+@pytest.mark.release
 def test_ray_writes_the_same_shards_from_a_bucket_and_notices_a_replaced_frame(root, tmp_path, s3_bucket, ray_session):
     upload(root, url := f"s3://{s3_bucket}/v")
     preprocess(root, tmp_path / "local")

@@ -29,6 +29,7 @@ FORMATS = {
     "1108393": 10,
     "36f1e7f": 10,
 }
+OLDEST, *BETWEEN, NEWEST = FORMATS
 CHANGED_DEFAULTS = json.loads((ROOT / "tests/changed_defaults.json").read_text())
 
 flags_today = functools.cache(interface.flags)
@@ -38,7 +39,7 @@ def read(path):
     return json.loads(Path(path).read_text())
 
 
-@pytest.fixture(params=FORMATS)
+@pytest.fixture(params=[OLDEST, *(pytest.param(commit, marks=pytest.mark.release) for commit in BETWEEN), NEWEST])
 def release(request, tmp_path, monkeypatch):
     """Unpack the files of a release into the current directory, and return its description."""
     shutil.unpack_archive(Path(__file__).with_name(f"{request.param}.tar.xz"), tmp_path)

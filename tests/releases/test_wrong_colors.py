@@ -189,6 +189,7 @@ def test_a_killed_repair_loses_no_clip_even_if_videos_are_gone_afterwards(tmp_pa
     assert json.loads(Path("new/dataset.json").read_text())["wrong_color_clips"] == 0
 
 
+@pytest.mark.release
 def test_a_dataset_in_a_bucket_is_counted_and_repaired_on_ray(ray_session, s3_bucket, capsys):
     data = f"s3://{s3_bucket}/extended"
     fsspec.filesystem("s3", use_listings_cache=False).put("extended/", data, recursive=True)

@@ -163,6 +163,7 @@ def test_a_mistake_in_an_extractor_leaves_the_dataset_as_it_was(data, extractor,
     assert "mine" not in data.modalities
 
 
+@pytest.mark.release
 def test_on_ray_data_an_extractor_runs_and_its_values_can_be_read(data, ray_session):
     rows = data.extract(Pitch, name="pitch").to_ray("train").take_all()
     assert len(rows) == 12
@@ -178,6 +179,7 @@ def test_on_ray_data_an_extractor_runs_and_its_values_can_be_read(data, ray_sess
     assert all((row["mean"] > 130) == (row["label"] == 0) for row in brightness.take_all())
 
 
+@pytest.mark.release
 def test_a_custom_space_tunes_a_custom_method_whose_winner_can_be_trained(tone_data, tmp_path, ray_session):
     search = gb.tune(tone_data, CONFIG, space=space, num_samples=2, final_seeds=[1], out=tmp_path / "search")
     assert search.best_method.startswith(DWA)

@@ -80,6 +80,7 @@ def test_an_error_names_the_line_and_has_the_traceback_of_the_worker(data, lab, 
     assert "operands" not in caplog.text  # The user would read it twice.
 
 
+@pytest.mark.release
 @pytest.mark.parametrize("workers", [1, 2])
 def test_so_it_does_on_ray(workers, data, ray_session, tmp_path):
     compute = gb.ComputeConfig(workers=workers, restarts=0)

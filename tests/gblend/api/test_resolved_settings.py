@@ -200,6 +200,7 @@ def test_gpus_choose_again_for_a_search_from_a_run(data, plan, gpus, monkeypatch
     assert stopped.value.args == ("fp32", "local")
 
 
+@pytest.mark.release
 def test_a_schedule_has_the_users_choices_and_not_those_of_the_gpus(data, gpus, tmp_path, ray_session, monkeypatch):
     monkeypatch.setattr("gblend.api.gpus.find_gpus", lambda _: gpus)
     monkeypatch.setattr("gblend.api.tuning.with_gpu_resources", lambda *_: gb.ComputeConfig())

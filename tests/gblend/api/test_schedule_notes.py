@@ -7,6 +7,8 @@ from gblend.api.settings import resolve_settings
 from gblend.search.trial_config import write_schedule
 from tests.support.feature_tables import CLASSES, SPLITS, noisy_vectors
 
+pytestmark = pytest.mark.in_process
+
 FINISHED = {"runs": {"found": ["final/found/online-s1"]}}
 
 

@@ -24,6 +24,8 @@ from tests.support.paths import ROOT
 from tests.support.small_classifiers import photo_model
 from tests.support.text_models import add_sentence_modules, write_bert
 
+pytestmark = pytest.mark.in_process
+
 OLD, NEW = "a" * 40, "b" * 40
 
 

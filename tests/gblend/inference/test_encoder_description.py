@@ -18,7 +18,7 @@ from tests.support.onnx_motion import classify_motion
 from tests.support.onnx_program import classify
 from tests.support.small_classifiers import BLUE, GREY, HERE, RED, alarm_model
 
-pytestmark = pytest.mark.slow
+pytestmark = [pytest.mark.slow, pytest.mark.in_process]
 
 
 def exported(run, path):

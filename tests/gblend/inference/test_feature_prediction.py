@@ -13,6 +13,8 @@ import gblend as gb
 from gblend.jobs.cli import main
 from tests.support.small_classifiers import HERE
 
+pytestmark = pytest.mark.in_process
+
 LABELS = np.arange(90) % 3
 RNG = np.random.default_rng(0)
 AUDIO = (np.eye(3)[LABELS] * 4 + RNG.normal(size=(90, 3))).astype(np.float32)

@@ -16,6 +16,8 @@ from tests.support.ray_worker import FORKING_NODES
 from tests.support.simulated_gpu import GATE, picky_run, write_plain_video
 from tests.support.small_classifiers import photo_model, write_photos
 
+pytestmark = pytest.mark.release
+
 
 def wait_until(condition, job):
     while not condition():
@@ -27,7 +29,6 @@ def is_decoding(raylet) -> bool:
     return any("subprocess_main" in process.command for process in descendants(raylet.pid))
 
 
-@pytest.mark.slow
 def test_a_killed_driver_and_a_killed_node_change_no_row(tmp_path, s3_client, s3_bucket, monkeypatch):
     run = photo_model(tmp_path, "tests.support.slow_colours:encode")
     for file in write_photos(tmp_path / "new", count=40).glob("*/*"):
@@ -60,7 +61,6 @@ def test_a_killed_driver_and_a_killed_node_change_no_row(tmp_path, s3_client, s3
     assert finished.items() < parts().items()
 
 
-@pytest.mark.slow
 def test_a_node_without_a_gpu_decodes_for_one_with_a_gpu_and_either_may_be_killed(tmp_path, monkeypatch):
     run, media, out, gate = picky_run(tmp_path), tmp_path / "videos", tmp_path / "out.parquet", tmp_path / "gate"
     write_plain_video(media / "z-black.mkv", 0)  # The encoder waits at this clip, which is in the last part.

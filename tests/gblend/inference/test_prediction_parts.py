@@ -24,6 +24,8 @@ from gblend.storage.files import Store
 from tests.support.media import steady, write_media
 from tests.support.small_classifiers import BLUE, HERE, RED, image, photo_model, write_audio, write_photos
 
+pytestmark = pytest.mark.in_process
+
 
 @pytest.fixture(scope="module")
 def run(photos):

@@ -11,6 +11,8 @@ from tests.support.media import gray_level, steady, tone, write_media
 from tests.support.small_classifiers import HERE
 from tests.support.tone_videos import RGB, SETTINGS
 
+pytestmark = pytest.mark.in_process
+
 CLIPS = {
     "own audio": {"path": "new/own.mkv"},
     "audio beside": {"path": "new/silent.mkv"},

@@ -21,6 +21,8 @@ from tests.support.feature_tables import CLASSES, SPLITS, noisy_vectors, write_f
 from tests.support.interrupted_runs import SAVED, stop_before, stop_when
 from tests.support.trained_runs import assert_same_parameters
 
+pytestmark = pytest.mark.in_process
+
 CONFIG = gb.recipes.features().with_settings({"epochs": 3, "model.tensor_width": 32})
 HERE = gb.ComputeConfig(in_process=True)
 FEATURES = {"a": noisy_vectors(8, seed=0), "b": np.repeat(noisy_vectors(4, seed=1)[:, None], 3, axis=1)}

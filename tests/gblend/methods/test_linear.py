@@ -21,6 +21,8 @@ from gblend.recipes import features
 from gblend.storage.documents import write_json
 from tests.support.feature_tables import CLASSES, SPLITS, noisy_vectors, write_features
 
+pytestmark = pytest.mark.in_process
+
 TRAIN, VAL, TEST = (split == SPLITS for split in ("train", "val", "test"))
 
 TOLERANCE = 0.02

@@ -181,6 +181,7 @@ def test_a_comparison_continues_with_its_other_runs_and_probes_end_too(data, tmp
     assert equal.scores["test"] > 0.6
 
 
+@pytest.mark.release
 def test_two_workers_end_together(data, tmp_path, ray_session):
     with pytest.raises(gb.InputError, match="not numbers after epoch 1"):
         gb.fit(data, CONFIG.with_settings(TOO_FAST), out=tmp_path, compute=gb.ComputeConfig(workers=2, log_every=5))
@@ -203,6 +204,7 @@ def two_rates(draw, config, heads):
     return gb.TrialConfig(method="equal", settings=TOO_FAST if draw.choice("diverges", (0, 1)) else {})
 
 
+@pytest.mark.release
 def test_a_search_names_the_cause_and_continues_with_its_other_trials(data, tmp_path, ray_session, lines, capsys):
     config, compute = CONFIG.with_settings({"epochs": 2}), gb.ComputeConfig(workers=2)
     gb.tune(data, config, out=tmp_path, space=two_rates, num_samples=2, final_seeds=[1], compute=compute)

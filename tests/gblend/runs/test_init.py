@@ -261,6 +261,7 @@ def test_modules_that_check_the_version_of_their_state_are_loaded():
     assert torch.equal(new.layers[0].weight, old.layers[0].weight)
 
 
+@pytest.mark.release
 def test_a_search_and_its_spread_probes_start_from_the_source(data, source, ray_session):
     search = gb.tune(data, PLAIN, init=source, num_samples=1, final_seeds=[1], out="search")
     assert_continues(gb.load_run(search), source)

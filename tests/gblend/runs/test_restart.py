@@ -118,7 +118,10 @@ QUICK_CASES = ("ogm-ge", "online")
 
 @pytest.mark.parametrize(
     "case",
-    [pytest.param(case, marks=pytest.mark.guarantee("resume")) if case in QUICK_CASES else case for case in CASES],
+    [
+        pytest.param(case, marks=pytest.mark.guarantee("resume") if case in QUICK_CASES else pytest.mark.release)
+        for case in CASES
+    ],
 )
 def test_run_gives_the_same_bits_after_stops_at_every_kind_of_moment(tmp_path, uninterrupted, case):
     whole, needed = uninterrupted.run(case), uninterrupted.needed(case)

@@ -83,6 +83,7 @@ def test_wrong_flags_are_one_line(flags, error, root, capsys):
     assert error in capsys.readouterr().err.splitlines()[-1]
 
 
+@pytest.mark.release
 def test_ray_data_gives_the_same_embeddings(root, ray_session, lines):
     gb.Dataset(root / "data").embed(root / "run", modality="logmel", name="again")
     assert any("Ray Data" in line for line in lines)

@@ -66,6 +66,7 @@ class FakeWorker:
         """End at once."""
 
 
+@pytest.mark.release
 def test_a_bad_trial_stops_and_failed_ones_are_named_and_continued_by_the_same_call(tmp_path, ray_session, lines):
     search, options = (
         make_search(tmp_path, space="weights"),
@@ -91,6 +92,7 @@ def test_a_bad_trial_stops_and_failed_ones_are_named_and_continued_by_the_same_c
     assert not list(tmp_path.glob("ray-*"))
 
 
+@pytest.mark.release
 def test_an_optuna_search_of_0_3_0_that_has_repeated_a_point_ends(tmp_path, ray_session):
     search = make_search(tmp_path, space="tests.support.search_lab:two_points")
     first, second = random_points(search.draw_trial, seed=0, count=9)

@@ -102,6 +102,7 @@ def test_probe_on_its_own_workers_gives_the_same_bits_after_one_of_them_is_kille
         assert values == expected if name == "heads" else torch.equal(values, expected), name
 
 
+@pytest.mark.release
 def test_run_gives_the_same_bits_after_its_worker_is_killed_during_probes(ray_session, data, tmp_path):
     alone = replace(CONFIG, blend=replace(CONFIG.blend, probes="shared"))
     Runner(data=load_run_data(data, alone), config=alone, data_path=data).run(

@@ -41,7 +41,7 @@ class WaitForFile:
         return distributed.world_size()
 
 
-@pytest.mark.slow
+@pytest.mark.release
 def test_a_group_works_on_one_task_after_another_until_it_is_stopped_which_frees_its_resources(tmp_path, ray_session):
     compute = ComputeConfig(workers=2)
     with listen_to_workers(compute) as listener:
@@ -80,7 +80,7 @@ class Fail:
         raise ValueError("no such clip")
 
 
-@pytest.mark.slow
+@pytest.mark.release
 def test_a_worker_whose_task_failed_or_that_was_lost_too_often_works_on_the_next_task(tmp_path, ray_session):
     compute = ComputeConfig(restarts=0)
     with listen_to_workers(compute) as listener:
@@ -144,6 +144,7 @@ def test_a_task_that_breaks_the_device_does_not_fail_the_next_one_of_a_local_wor
     require_recovery(LocalWorker(0, sharers=1, compute=ComputeConfig(restarts=0)))
 
 
+@pytest.mark.release
 def test_a_task_that_breaks_the_device_does_not_fail_the_next_one_of_an_actor(ray_session):
     compute = ComputeConfig(restarts=0)
     with listen_to_workers(compute) as listener:

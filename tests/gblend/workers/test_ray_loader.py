@@ -40,6 +40,7 @@ def data(tmp_path) -> Path:
     return root
 
 
+@pytest.mark.release
 def test_runs_read_by_ray_data_from_s3_are_those_read_from_a_disk(ray_session, data, s3_client, s3_bucket, tmp_path):
     for file in filter(Path.is_file, data.rglob("*")):
         s3_client.upload_file(str(file), s3_bucket, f"data/{file.relative_to(data)}")

@@ -108,6 +108,7 @@ def test_the_limit_of_cpus_holds_on_this_machine_and_on_a_cluster(hold, monkeypa
         pass
 
 
+@pytest.mark.release
 def test_preprocess_leaves_the_cpus_above_its_limit_free(ray_session, tmp_path):
     for name in "abcdef":
         ordinary_clip(tmp_path / "videos" / "train" / name / f"{name}.mp4")

@@ -65,7 +65,7 @@ def test_as_many_workers_as_there_is_room_for_give_the_bits_of_two_processes_alt
     assert [path.name for path in out.iterdir()] == [ONLINE.name], "Ray Train has left something"
 
 
-@pytest.mark.slow
+@pytest.mark.release
 def test_two_workers_find_a_model_in_a_relative_folder_and_keep_their_fitted_head(ray_session, tmp_path, monkeypatch):
     monkeypatch.chdir(tmp_path)
     config = KINDS["timm-resnet"].config(Path("eye"), **{"optim.learning_rate": 1e-12})
