@@ -230,7 +230,8 @@ class ModelConfig:
     """Width of the hidden layers of the fused head, and of the output of ``lmf`` and ``tokens``."""
     fused_projection: int = field(default=0, metadata=roles(Role.LATER))
     """Before the hidden layers of the fused head, normalize each modality's features and project them to this width.
-    This keeps a modality with many features from stopping the head's learning. 0, as in the paper, leaves it out."""
+    This keeps a modality with many features from stopping the head's learning. 0, as in the paper, leaves it out.
+    Unless it is 0, the fusions ``lmf`` and ``tokens`` normalize their inputs too."""
     fused_dropout: float = 0.0
     """Dropout on the fused features."""
     head_init: Literal["random", "regression"] = field(

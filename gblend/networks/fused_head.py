@@ -26,26 +26,26 @@ class ModalityProjection(nn.Module):
         self.output_dim = width * len(dims)
         self.layers = nn.ModuleList(nn.Linear(dim, width) for dim in dims)
         self._dims = list(dims)
-        self._scales = [(width / dim) ** 0.5 for dim in dims]
+        self._width = width
 
     def forward(self, x: Tensor) -> Tensor:
         """Map (batch, sum of dims) to (batch, output_dim)."""
-        parts = zip(self.layers, self._scales, x.split(self._dims, dim=1), strict=True)
-        return torch.cat([layer(scale * normalize(part)) for layer, scale, part in parts], dim=1)
+        parts = zip(self.layers, x.split(self._dims, dim=1), strict=True)
+        return torch.cat([layer(normalize(part, width=self._width)) for layer, part in parts], dim=1)
 
 
-def normalize(features: Tensor) -> Tensor:
-    """Apply LayerNorm to (batch, dim), with the statistics of the features and the two constants 1 and -1.
+def normalize(features: Tensor, *, width: int) -> Tensor:
+    """Apply LayerNorm to (batch, dim), and scale to the norm that ``width`` features would have.
 
-    The constants hardly matter for long vectors. They make the map invertible, so that an encoder with one or two
-    outputs loses nothing. The zeros of a missing modality stay zeros.
+    The statistics include the constants 1 and -1, which hardly matter for long vectors. They make the map invertible,
+    so that an encoder with one or two outputs loses nothing. The zeros of a missing modality stay zeros.
 
-    >>> normalize(torch.tensor([[0.0], [1.0], [3.0]])).flatten().round(decimals=2).abs()
+    >>> normalize(torch.tensor([[0.0], [1.0], [3.0]]), width=1).flatten().round(decimals=2).abs()
     tensor([0.0000, 0.7100, 1.2200])
     """
     one = torch.ones_like(features[:, :1])
     extended = torch.cat([features, one, -one], dim=1)
-    return F.layer_norm(extended, extended.shape[1:])[:, :-2]
+    return F.layer_norm(extended, extended.shape[1:])[:, :-2] * (width / features.shape[1]) ** 0.5
 
 
 def fused_head(input_dim: int, classes: int, config: ModelConfig, dims: Sequence[int] = ()) -> nn.Sequential:

@@ -24,11 +24,15 @@ from gblend.aliases import old_names
 from gblend.config import ModelConfig
 from gblend.config.custom_code import import_callable
 from gblend.errors import InputError
+from gblend.networks.fused_head import normalize
 
 __getattr__ = old_names(__name__)
 
 FEATURE_MEANS = "feature_means"
 """Name of the buffer of a `FillingFusion`."""
+
+RESIDUAL_SCALE = 0.1
+"""Factor on the outputs of attention and of the hidden layer in normalized `Tokens`."""
 
 
 class FillingFusion(nn.Module):
@@ -132,11 +136,13 @@ class LowRank(FillingFusion):
 
     This equals a full weight tensor of rank ``rank`` that is applied to the outer product of all [x_m; 1], which
     contains the products of features of any subset of modalities. The initial weights are normal. Their variance is
-    chosen so that features of variance 1 give outputs of variance 1.
+    chosen so that features of variance 1 give outputs of variance 1. With a ``norm_width``, the features are normalized
+    first (`normalize`).
     """
 
-    def __init__(self, dims: Sequence[int], *, output_dim: int, rank: int) -> None:
+    def __init__(self, dims: Sequence[int], *, output_dim: int, rank: int, norm_width: int = 0) -> None:
         super().__init__(dims)
+        self._norm_width = norm_width
         self.output_dim = output_dim
         self.factors = nn.ParameterList(nn.Parameter(torch.empty(rank, dim + 1, output_dim)) for dim in dims)
         self.bias = nn.Parameter(torch.zeros(output_dim))
@@ -146,7 +152,7 @@ class LowRank(FillingFusion):
     def forward(self, features: Sequence[Tensor]) -> Tensor:
         """Map (batch, dim) per modality to (batch, output_dim)."""
         product: Tensor | None = None
-        for x, factor in zip(features, self.factors, strict=True):
+        for x, factor in zip(_normalized(features, self._norm_width), self.factors, strict=True):
             term = torch.einsum("bi,rio->bro", F.pad(x, (0, 1), value=1.0), factor)
             product = term if product is None else product * term
         assert product is not None
@@ -158,21 +164,29 @@ class Tokens(nn.Module):
 
     A linear layer for each modality makes its token; the bias tells the modalities apart. A modality that a clip lacks
     arrives as zeros, so a token of zeros is masked: it changes neither the others nor the output.
+
+    With a ``norm_width``, the features are normalized (`normalize`), the reader starts from the sum of the tokens,
+    and the blocks are scaled by `RESIDUAL_SCALE`. So it begins as a linear fusion, and learns without a warm-up.
     """
 
-    def __init__(self, dims: Sequence[int], *, output_dim: int, layers: int, heads: int) -> None:
+    def __init__(self, dims: Sequence[int], *, output_dim: int, layers: int, heads: int, norm_width: int = 0) -> None:
         super().__init__()
+        self._norm_width = norm_width
         self.output_dim = output_dim
         self.embed = nn.ModuleList(nn.Linear(dim, output_dim) for dim in dims)
         self.reader = nn.Parameter(torch.randn(output_dim) * 0.02)
-        self.blocks = nn.ModuleList(TokenBlock(output_dim, heads=heads) for _ in range(layers))
+        scale = RESIDUAL_SCALE if norm_width else 1.0
+        self.blocks = nn.ModuleList(TokenBlock(output_dim, heads=heads, scale=scale) for _ in range(layers))
         self.norm = nn.LayerNorm(output_dim)
 
     def forward(self, features: Sequence[Tensor]) -> Tensor:
         """Map (batch, dim) per modality to (batch, output_dim)."""
-        embedded = [layer(x) for layer, x in zip(self.embed, features, strict=True)]
-        tokens = torch.stack([self.reader.to(embedded[0].dtype).expand_as(embedded[0]), *embedded], dim=1)
+        embedded = [layer(x) for layer, x in zip(self.embed, _normalized(features, self._norm_width), strict=True)]
         has_token = torch.stack([(x != 0).any(dim=1) for x in features], dim=1)
+        reader = self.reader.to(embedded[0].dtype).expand_as(embedded[0])
+        if self._norm_width:
+            reader = reader + (torch.stack(embedded, dim=1) * has_token[..., None]).sum(dim=1)
+        tokens = torch.stack([reader, *embedded], dim=1)
         mask = F.pad(has_token, (1, 0), value=True)  # The reader always has a token: itself.
         for block in self.blocks:
             tokens = block(tokens, mask)
@@ -185,9 +199,10 @@ class TokenBlock(nn.Module):
     It is written out, because PyTorch computes its own layer in another way in eval mode, which ONNX cannot express.
     """
 
-    def __init__(self, width: int, *, heads: int) -> None:
+    def __init__(self, width: int, *, heads: int, scale: float = 1.0) -> None:
         super().__init__()
         self._heads = heads
+        self._scale = scale
         self.attention_norm, self.hidden_norm = nn.LayerNorm(width), nn.LayerNorm(width)
         self.query_key_value, self.out = nn.Linear(width, 3 * width), nn.Linear(width, width)
         self.hidden = nn.Sequential(nn.Linear(width, 2 * width), nn.GELU(), nn.Linear(2 * width, width))
@@ -198,8 +213,12 @@ class TokenBlock(nn.Module):
         by_head = joined.unflatten(2, (3, self._heads, -1)).permute(2, 0, 3, 1, 4)
         q, k, v = by_head.unbind()  # each (batch, heads, tokens, width of a head)
         scores = (q @ k.transpose(2, 3) / q.shape[3] ** 0.5).masked_fill(~mask[:, None, None], -torch.inf)
-        tokens = tokens + self.out((torch.softmax(scores, dim=3) @ v).transpose(1, 2).flatten(2))
-        return tokens + self.hidden(self.hidden_norm(tokens))
+        tokens = tokens + self._scale * self.out((torch.softmax(scores, dim=3) @ v).transpose(1, 2).flatten(2))
+        return tokens + self._scale * self.hidden(self.hidden_norm(tokens))
+
+
+def _normalized(features: Sequence[Tensor], width: int) -> Sequence[Tensor]:
+    return [normalize(x, width=width) for x in features] if width else features
 
 
 class MidConcat(nn.Module):
@@ -246,9 +265,15 @@ LATE_FUSIONS: Mapping[str, Callable[[Sequence[int], ModelConfig], nn.Module]] = 
     "concat": lambda dims, config: Concat(dims),
     "se-gate": lambda dims, config: SqueezeGate(dims, reduction=config.se_reduction),
     "nl-gate": lambda dims, config: NonLocalGate(dims, reduction=config.nl_reduction),
-    "lmf": lambda dims, config: LowRank(dims, output_dim=config.fused_hidden, rank=config.lmf_rank),
+    "lmf": lambda dims, config: LowRank(
+        dims, output_dim=config.fused_hidden, rank=config.lmf_rank, norm_width=config.fused_projection
+    ),
     "tokens": lambda dims, config: Tokens(
-        dims, output_dim=config.fused_hidden, layers=config.token_layers, heads=config.token_heads
+        dims,
+        output_dim=config.fused_hidden,
+        layers=config.token_layers,
+        heads=config.token_heads,
+        norm_width=config.fused_projection,
     ),
 }
 """Functions that create a fusion of vectors from their lengths and the configuration."""

@@ -149,7 +149,7 @@ def _of_fusion(method: Method, config: TrainConfig) -> Unused:
     if method.is_unimodal or method.is_ensemble:
         names = ["model.fusion", *(f"model.fused_{name}" for name in ("layers", "hidden", "projection", "dropout"))]
         yield [*names, *(name for own in FUSION_SETTINGS.values() for name in own)], "without a fused head"
-    if not model.fused_layers:
+    if not model.fused_layers and model.fusion not in ("lmf", "tokens"):
         yield ["model.fused_projection"], "in a linear head; add --model.fused-layers 2"
     if "model.fusion" in config.custom_code():
         return

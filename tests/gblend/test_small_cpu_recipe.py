@@ -35,9 +35,17 @@ def write_fixed_camera(root):
     return write_dataset(root, clips, spec=spec, tasks=(task,))
 
 
-@pytest.mark.guarantee("trained-baseline")
-def test_naive_training_learns_from_audio_beside_two_modalities_that_hardly_differ_between_clips(tmp_path):
-    run = gb.fit(write_fixed_camera(tmp_path / "data"), "small-cpu", method="naive", out=tmp_path / "run")
+@pytest.mark.parametrize(
+    "settings",
+    [
+        pytest.param({}, marks=pytest.mark.guarantee("trained-baseline")),
+        *(pytest.param({"model.fusion": name}, marks=pytest.mark.release) for name in ("lmf", "tokens")),
+    ],
+    ids=str,
+)
+def test_naive_training_learns_from_audio_beside_two_modalities_that_hardly_differ_between_clips(settings, tmp_path):
+    config = gb.recipes.small_cpu().with_settings(settings)
+    run = gb.fit(write_fixed_camera(tmp_path / "data"), config, method="naive", out=tmp_path / "run")
     assert history_of(tmp_path / "run")[-1].train["fused"].value >= 0.9
     assert run.scores["val"] >= 0.8
 

@@ -152,10 +152,12 @@ def test_tokens_are_those_of_pytorchs_transformer():
     torch.testing.assert_close(fusion(features((5, 3))), fusion.norm(tokens[:, 0]))
 
 
-def test_the_token_of_an_absent_modality_is_not_read():
+@pytest.mark.parametrize("norm_width", [0, 4])
+def test_the_token_of_an_absent_modality_is_not_read(norm_width):
     """The output is that of a model without this modality."""
-    fusion, x = Tokens((5, 3, 4), output_dim=8, layers=2, heads=2).double(), features((5, 3, 4))
-    fewer = Tokens((5, 4), output_dim=8, layers=2, heads=2).double()
+    fusion = Tokens((5, 3, 4), output_dim=8, layers=2, heads=2, norm_width=norm_width).double()
+    x = features((5, 3, 4))
+    fewer = Tokens((5, 4), output_dim=8, layers=2, heads=2, norm_width=norm_width).double()
     state = {name.replace("embed.2", "embed.1"): v for name, v in fusion.state_dict().items() if "embed.1" not in name}
     fewer.load_state_dict(state)
     torch.testing.assert_close(fusion([x[0], torch.zeros_like(x[1]), x[2]]), fewer([x[0], x[2]]))
