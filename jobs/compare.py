@@ -15,7 +15,6 @@ from gblend.process.invocation import invoked_as
 from gblend.recipes import ChangedRecipe
 
 COMPUTE = ComputeConfig()
-SEEDS = (0, 1, 2)
 
 
 @prints_log
@@ -25,7 +24,7 @@ def compare(
     data: str,
     out: str,
     methods: tuple[str, ...] = (),
-    seeds: tuple[int, ...] = SEEDS,
+    seeds: tuple[int, ...] | None = None,
     folds: str = "",
     schedule: str = "",
     compute: Flat[ComputeConfig] = COMPUTE,
@@ -46,9 +45,10 @@ def compare(
             your own as module:Class. Default: the unimodal methods, naive, equal, offline, the method of the schedule,
             and both ensembles. Runs that a method needs are added, and on features linear. online takes more than twice
             as long as equal. A method may have settings of its own, as in 'ogm-ge(alpha=0.8,learning_rate=0.01)'.
-        seeds: Each method is trained once with each seed.
-        folds: Column of the dataset with folds, for cross-validation. Each fold is the test split once, with a seed
-            of its own; the next fold is val, and the others train. Clips without a fold are left out.
+        seeds: Each method is trained once with each seed, on each fold. Default: 0 1 2; with folds, 0.
+        folds: For cross-validation, a number of folds to draw from whole groups, or a column of the dataset with
+            folds. Each fold is the test split once, with seeds of its own; the next fold is val, and the others train.
+            Clips without a fold are left out.
         schedule: `best.json` of a search. Its settings replace those of the recipe, and flags replace both.
         compute: Workers and their resources.
         video: A video to name in the command that uses the recommended model.

@@ -48,7 +48,7 @@ COMMON_FLAGS = {
         "--out DIR": "comparison directory",
         "--methods NAME...": "such as naive equal gblend-offline",
         "--seeds N...": "a run for each method and seed",
-        "--folds COLUMN": "cross-validation instead of seeds",
+        "--folds N|COLUMN": "cross-validation, which tests on all clips",
         **_TRAINING,
     },
     "tune": {

@@ -1,6 +1,5 @@
 """Formats tables as plain text."""
 
-import statistics
 from collections.abc import Sequence
 
 
@@ -22,16 +21,6 @@ def table(headers: Sequence[str], rows: Sequence[Sequence[object]]) -> str:
         return "  ".join(padded).rstrip()
 
     return "\n".join([line(headers), line(["-" * width for width in widths]), *(line(row) for row in cells)])
-
-
-def paired(values: list[float], baseline: list[float]) -> str:
-    """Format the mean difference with its standard error.
-
-    >>> paired([0.5, 0.7], [0.4, 0.4])
-    '+0.200 ± 0.100'
-    """
-    differences = [value - other for value, other in zip(values, baseline, strict=True)]
-    return f"{statistics.mean(differences):+.3f} ± {statistics.stdev(differences) / len(differences) ** 0.5:.3f}"
 
 
 def _cell(value: object) -> str:

@@ -14,6 +14,7 @@ import sys
 import tempfile
 import warnings
 from pathlib import Path
+from statistics import fmean
 
 import numpy as np
 from sklearn.exceptions import ConvergenceWarning
@@ -21,9 +22,11 @@ from sklearn.linear_model import LogisticRegression
 from sklearn.preprocessing import StandardScaler
 
 import gblend as gb
+from benchmarks.shared.intervals import Hits, gain, hits_of, marked
 from benchmarks.shared.table import table
 from gblend.data.stored_clip_dataset import WindowDataset
 from gblend.methods.planning import default_methods
+from gblend.runs.finished_runs import read_run
 from gblend.storage.dataset_files import read_dataset_info
 from gblend.training.feature_pass import read_features
 
@@ -74,8 +77,10 @@ def measure(data: gb.Dataset, folds: str, out: Path, more: list[str]) -> dict[st
     comparison = gb.load_comparison(*(run for run in runs if run.method in defaults))
     assert comparison.recommended is not None
     test: dict[str, list[float]] = {}
+    hits: dict[str, list[Hits]] = {}
     for run in sorted(runs, key=lambda run: run.seed):
         test.setdefault(run.method, []).append(run.scores["test"])
+        hits.setdefault(run.method, []).append(hits_of(read_run(run.path)))
     scores: dict[bool, list[float]] = {}
     for config in {run.config.fold: run.config for run in comparison.runs}.values():
         run_data = gb.load_run_data(data.path, config)
@@ -84,26 +89,14 @@ def measure(data: gb.Dataset, folds: str, out: Path, more: list[str]) -> dict[st
         for flat in (False, True) if has_time and values <= MAX_FLAT_VALUES else (False,):
             scores.setdefault(flat, []).append(regression(run_data, flat=flat))
     theirs, method = max(float(np.mean(each)) for each in scores.values()), comparison.recommended.method
-    rows = {"best unimodal": test[comparison.to_json()["best_single"]]}
-    rows |= {name: values for name, values in test.items() if not name.startswith("uni:")}
+    rows = {"best unimodal": comparison.to_json()["best_single"]}
+    rows |= {name: name for name in test if not name.startswith("uni:")}
     return {
         "scikit-learn": f"{theirs:.3f}",
-        **{name: marked(values, test["equal"]) for name, values in rows.items()},
+        **{title: marked(fmean(test[name]), gain(hits[name], hits["equal"])) for title, name in rows.items()},
         "recommended": method,
         GAIN: f"{np.mean(test[method]) - theirs:+z.3f}",
     }
-
-
-def marked(values: list[float], equal: list[float]) -> str:
-    """Format a mean: bold if it is above that of ``equal`` by two standard errors, and italic if it is below.
-
-    >>> marked([0.7, 0.72], [0.5, 0.5]), marked([0.3, 0.32], [0.5, 0.5]), marked([0.4, 0.7], [0.5, 0.5])
-    ('**0.710**', '*0.310*', '0.550')
-    """
-    differences = np.subtract(values, equal)
-    is_clear = abs(differences.mean()) > 2 * differences.std(ddof=1) / len(differences) ** 0.5
-    mark = "" if not is_clear else "**" if differences.mean() > 0 else "*"
-    return f"{mark}{np.mean(values):.3f}{mark}"
 
 
 def main() -> int:

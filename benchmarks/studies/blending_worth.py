@@ -25,11 +25,14 @@ import matplotlib.figure
 import numpy as np
 
 import gblend as gb
-from benchmarks.shared.table import paired, table
+from benchmarks.shared.intervals import gain, mean_hits
+from benchmarks.shared.table import table
 from benchmarks.studies import unseen_sources
 from benchmarks.studies.digit_clips import SNR_DB
 from benchmarks.studies.digit_models import digit_dataset
 from benchmarks.studies.digit_runs import RATES, SEEDS, Row, Setup, scores_of, train_runs
+from gblend.results.paired_interval import Interval
+from gblend.results.text_format import with_interval
 
 EVERY_EPOCH = "first_epochs=1, next_epochs=1"
 EQUAL, ONLINE, NO_PROBES = "equal", "online", "without probes"
@@ -59,7 +62,7 @@ Task = Mapping[str, Row]
 
 
 def with_stack(rows: Task) -> Task:
-    return {**rows, STACKED: replace(rows[EQUAL], accuracy=rows[EQUAL].stack)}
+    return {**rows, STACKED: replace(rows[EQUAL], accuracy=rows[EQUAL].stack, hits=rows[EQUAL].stack_hits)}
 
 
 def digit_task(setup: Setup) -> Task:
@@ -98,19 +101,23 @@ def mean_by_seed(tasks: Sequence[Task], title: str) -> list[float]:
     return np.mean([task[title].accuracy for task in tasks], axis=0).tolist()
 
 
+def mean_gain(tasks: Sequence[Task], title: str) -> Interval:
+    return gain(mean_hits([task[title].hits for task in tasks]), mean_hits([task[EQUAL].hits for task in tasks]))
+
+
 def gains_text(columns: Mapping[str, Sequence[Task]]) -> str:
     """Format the accuracy of equal weights and the paired differences to it. A column is a mean over its tasks."""
 
     def cell(tasks: Sequence[Task], title: str) -> str:
         equal = mean_by_seed(tasks, EQUAL)
-        return f"{fmean(equal):.3f}" if title == EQUAL else paired(mean_by_seed(tasks, title), equal)
+        return f"{fmean(equal):.3f}" if title == EQUAL else with_interval(mean_gain(tasks, title))
 
     titles = next(iter(columns.values()))[0]
     return table(["", *columns], [[title, *(cell(tasks, title) for tasks in columns.values())] for title in titles])
 
 
 def write_figure(compositions: Mapping[str, Sequence[Task]], times: Mapping[str, float], path: Path) -> None:
-    """Draw the mean accuracy over the CPU time, with the standard error over the seeds."""
+    """Draw the mean accuracy over the CPU time, with the 95 % interval of the difference to ``equal``."""
     styles = {
         STACKED: "k*",
         "online, weighted rates": "C1D",
@@ -124,7 +131,7 @@ def write_figure(compositions: Mapping[str, Sequence[Task]], times: Mapping[str,
     for axes, (name, tasks) in zip(panels, compositions.items(), strict=True):
         for title, style in styles.items():
             scores = mean_by_seed(tasks, title)
-            error = np.std(scores, ddof=1) / len(scores) ** 0.5
+            error = mean_gain(tasks, title).noise
             axes.errorbar(times[title], fmean(scores), error, fmt=style, markersize=7, label=title)
         axes.set(title=name, xlabel="CPU time over that of equal", xlim=(0, 1.15 * max(times.values())))
         axes.spines[["top", "right"]].set_visible(False)

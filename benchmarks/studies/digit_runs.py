@@ -10,6 +10,7 @@ import torch
 from torch.utils.data import DataLoader
 
 import gblend as gb
+from benchmarks.shared.intervals import Hits, hits_of
 from benchmarks.studies import digit_models
 from gblend.methods import method_name
 from gblend.results.run_notes import has_diverged
@@ -72,6 +73,8 @@ class Row:
     rates_tried: int
     accuracy: list[float]
     """On test, by the fused head, as in the paper."""
+    hits: list[Hits]
+    stack_hits: list[Hits]
     stack: list[float] = field(default_factory=list)
     stack_without_audio: list[float] = field(default_factory=list)
     """Only the head of the video is left to it."""
@@ -137,6 +140,8 @@ def scores_of(runs: Sequence[FinishedRun]) -> Row:
         rate=runs[0].config["optim"]["learning_rate"],
         rates_tried=1,
         accuracy=[_accuracy(run, "test") for run in runs],
+        hits=[hits_of(run, run.result.heads[-1]) for run in runs],
+        stack_hits=[hits_of(run, STACK) for run in runs if run.result.predictions],
         stack=[run.result.predictions.scores["test"][STACK].value for run in runs if run.result.predictions],
     )
 

@@ -19,6 +19,7 @@ from sklearn.pipeline import make_pipeline
 from sklearn.preprocessing import StandardScaler
 
 import gblend as gb
+from benchmarks.shared.intervals import fold_gain_text
 from benchmarks.shared.table import table
 from benchmarks.studies.baselines import MAX_FLAT_VALUES, STRENGTHS, TABLES, arrays
 from gblend.api.auto import MIN_EPOCH_STEPS
@@ -55,8 +56,7 @@ def measure(data: gb.Dataset, column: str, out: Path, *, min_epoch_steps: int) -
     linear, ours = (np.array(values) for values in scores.values())
 
     def gain(others: np.ndarray) -> str:
-        differences = ours[:, 0] - others
-        return f"{differences.mean():+.3f} ± {differences.std(ddof=1) / len(differences) ** 0.5:.3f}"
+        return fold_gain_text(ours[:, 0].tolist(), others.tolist())
 
     best = np.array(max(theirs.values(), key=np.mean))
     return {

@@ -14,7 +14,9 @@ from statistics import fmean
 import numpy as np
 
 import gblend as gb
-from benchmarks.shared.table import paired, table
+from benchmarks.shared.intervals import fold_gain_text
+from benchmarks.shared.table import table
+from benchmarks.studies.digit_clips import SPEAKERS
 from benchmarks.studies.digit_models import digit_arrays
 from benchmarks.studies.digit_runs import SEEDS, recipe, train_runs
 from gblend.runs.finished_runs import FinishedRun
@@ -76,8 +78,9 @@ def main() -> None:
         .to_json()["heads"]["fused"]["metrics"]["accuracy"]
         for seed, source in zip(SEEDS, sources, strict=True)
     ]
+    speakers = np.resize(sorted(SPEAKERS), len(SEEDS)).tolist()
     rows = [
-        [title, rates.get(title, ""), f"{fmean(each):.3f}", paired(each, scores["--init"])]
+        [title, rates.get(title, ""), f"{fmean(each):.3f}", fold_gain_text(each, scores["--init"], folds=speakers)]
         for title, each in scores.items()
     ]
     print(table(["", "learning rate", "test accuracy", "difference to --init"], rows))

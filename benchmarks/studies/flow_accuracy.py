@@ -14,8 +14,11 @@ from pathlib import Path
 from statistics import fmean
 
 import gblend as gb
-from benchmarks.shared.table import paired, table
+from benchmarks.shared.intervals import gain, hits_of
+from benchmarks.shared.table import table
 from gblend.demo.atari import GAMES, generate, plan_clips
+from gblend.results.text_format import with_interval
+from gblend.runs.finished_runs import read_run
 from gblend.schemas import FlowSpec, RgbSpec
 
 SEEDS, CLIPS_PER_CLASS = range(5), {"train": 32, "test": 24}
@@ -31,13 +34,20 @@ def main() -> None:
     manifest = gb.Manifest.from_table(made.annotations, videos=out / "videos")
     config = gb.recipes.demo().with_settings({"input.scale_px": WINDOW_PX, "input.crop_px": WINDOW_PX})
     scores = {}
+    hits = {}
     for flow in (FlowSpec(preset="fast"), FlowSpec()):
         folder = out / flow.preset
         data = gb.preprocess(manifest, out=folder / "data", modalities=["flow"], rgb=RGB, flow=flow)
-        runs = (gb.fit(data, config, method="uni:flow", seed=seed, out=folder / f"run-{seed}") for seed in SEEDS)
+        runs = [gb.fit(data, config, method="uni:flow", seed=seed, out=folder / f"run-{seed}") for seed in SEEDS]
+        hits[flow.preset] = [hits_of(read_run(run.path)) for run in runs]
         scores[flow.preset] = [run.scores["test"] for run in runs]
     rows = [
-        [name, f"{fmean(each):.3f}", paired(each, scores["fast"]), " ".join(f"{score:.3f}" for score in each)]
+        [
+            name,
+            f"{fmean(each):.3f}",
+            with_interval(gain(hits[name], hits["fast"])),
+            " ".join(f"{score:.3f}" for score in each),
+        ]
         for name, each in scores.items()
     ]
     print(table(["--flow.preset", "test accuracy", "difference to fast", "seeds"], rows))

@@ -22,7 +22,8 @@ import pyarrow as pa
 import pyarrow.parquet as pq
 
 import gblend as gb
-from benchmarks.shared.table import paired, table
+from benchmarks.shared.intervals import fold_gain_text
+from benchmarks.shared.table import table
 from gblend.api.auto import MIN_EPOCH_STEPS
 from gblend.api.settings import resolve_config
 from gblend.data.folds import group_folds
@@ -99,7 +100,9 @@ def measure(annotations: Path, out: Path) -> list[list[object]]:
     for row, (dataset, modalities) in ROWS.items():
         *folds, test = accuracies(out / dataset, modalities, out / f"folds-{row}")
         cost_s = sum(times_s[dataset][name] for name in modalities)
-        rows.append([row, f"{np.mean(folds):.3f}", paired(folds, above) if above else "", f"{test:.3f}", cost_s])
+        rows.append(
+            [row, f"{np.mean(folds):.3f}", fold_gain_text(folds, above) if above else "", f"{test:.3f}", cost_s]
+        )
         above = folds
     return rows
 

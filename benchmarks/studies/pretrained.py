@@ -36,7 +36,8 @@ from sklearn.pipeline import make_pipeline
 from sklearn.preprocessing import StandardScaler
 
 import gblend as gb
-from benchmarks.shared.table import paired, table
+from benchmarks.shared.intervals import fold_gain_text
+from benchmarks.shared.table import table
 from benchmarks.studies.frozen_blocks import FrozenBlocks
 from benchmarks.studies.presets import embed
 from gblend.api.auto import MIN_EPOCH_STEPS
@@ -155,7 +156,10 @@ def method_rows(results: dict[str, list[dict[str, float]]], *, embedding_s: floa
         [
             row,
             f"{fmean(fused[row]):.3f}",
-            *("" if other == row else paired(fused[row], fused[other]) for other in ("frozen", "auto", "equal")),
+            *(
+                "" if other == row else fold_gain_text(fused[row], fused[other])
+                for other in ("frozen", "auto", "equal")
+            ),
             *(f"{fmean(each[n] for each in folds):.3f}" if n in folds[0] else "" for n in ("rgb", "waveform", "loss")),
             (fmean(each["cpu_s"] for each in folds) + embedding_s * (row == "auto")) / 60,
         ]
@@ -189,7 +193,7 @@ def main() -> None:
     titles = ["", "accuracy", "minus frozen", "minus auto", "minus equal", "rgb", "waveform", "loss", "CPU min"]
     print(table(titles, method_rows(results, embedding_s=embedding_s)), end="\n\n")
     scores = {name: each.result() for name, each in fits.items()}
-    rows = [[name, f"{fmean(each):.3f}", paired(each, scores["auto"])] for name, each in scores.items()]
+    rows = [[name, f"{fmean(each):.3f}", fold_gain_text(each, scores["auto"])] for name, each in scores.items()]
     print(table(["inputs", "accuracy", "minus auto"], rows))
 
 

@@ -13,13 +13,15 @@ import sys
 from collections.abc import Mapping
 from dataclasses import dataclass
 from pathlib import Path
-from statistics import fmean, stdev
+from statistics import fmean
 from typing import Any
 
 import gblend as gb
-from benchmarks.shared.table import paired, table
+from benchmarks.shared.table import table
 from benchmarks.studies.digit_models import digit_dataset
 from benchmarks.studies.digit_runs import recipe
+from gblend.results.paired_interval import Interval
+from gblend.results.text_format import with_interval
 from gblend.search.final_comparison import UNSEARCHED, WINNER
 from gblend.search.winner import read_about
 
@@ -54,32 +56,33 @@ class Outcome:
 
     space: str
     winner: str
-    found: list[float]
     unsearched: list[float]
+    gain: Interval
     branch_epochs: float
     """Of the trials and the race."""
 
     @property
-    def gains(self) -> list[float]:
-        """The paired differences."""
-        return [one - other for one, other in zip(self.found, self.unsearched, strict=True)]
-
-    @property
     def loses(self) -> bool:
-        """Whether the winner is more than `MAX_LOSS` below no search, beyond two standard errors."""
-        return fmean(self.gains) + 2 * stdev(self.gains) / len(SEEDS) ** 0.5 < -MAX_LOSS
+        """Whether the winner is more than `MAX_LOSS` below no search, beyond the 95 % interval."""
+        return self.gain.mean + (self.gain.noise or 0.0) < -MAX_LOSS
 
 
 def search(data: str, config: gb.TrainConfig, space: str, out: Path) -> Outcome:
     """Search one trial at a time, so that the result does not depend on the order in which trials end."""
     result = gb.tune(data, config, out=out, space=space, final_seeds=SEEDS, max_concurrent=1)
     print(out.name, *result.verdict, *result.notes, sep="\n  ", flush=True)
-    rows = {row["method"]: list(row["test"][row["primary"]]["values"]) for row in result.to_json()["test"][0]["rows"]}
+    rows = {row["method"]: row for row in result.to_json()["test"][0]["rows"]}
+    gain = rows[WINNER]["differences"][UNSEARCHED]
+    unsearched = rows[UNSEARCHED]["test"][rows[UNSEARCHED]["primary"]]["values"]
     about, costs = read_about(result.path), result.trials["branch_epochs"].to_pylist()
     race = sum(costs[int(number)] * (len(scores) - 1) for number, scores in about["race"]["scores"].items())
     winner = f"{about['trial']}, {result.best_method}"
     return Outcome(
-        space=space, winner=winner, found=rows[WINNER], unsearched=rows[UNSEARCHED], branch_epochs=sum(costs) + race
+        space=space,
+        winner=winner,
+        unsearched=list(unsearched),
+        gain=Interval(mean=gain["mean"], noise=gain["noise"]),
+        branch_epochs=sum(costs) + race,
     )
 
 
@@ -90,7 +93,7 @@ def outcomes_text(outcomes: Mapping[str, Outcome]) -> str:
             each.space,
             each.winner,
             f"{fmean(each.unsearched):.3f}",
-            paired(each.found, each.unsearched),
+            with_interval(each.gain),
             round(each.branch_epochs),
         ]
         for name, each in outcomes.items()
@@ -118,12 +121,12 @@ def main() -> int:
         starts.append((data, config, fmean(outcomes[name].unsearched)))
     name = args.features.name
     outcomes[name] = search(str(args.features), gb.recipes.features(), "blends", args.out / name)
-    gain = fmean(fmean(each.gains) for each in outcomes.values() if each.space == "blends")
+    gain = fmean(each.gain.mean for each in outcomes.values() if each.space == "blends")
     lines, has_missed = [f"mean gain with blends: {gain:+.3f}"], gain < MIN_GAIN
     for name, (position, space, settings) in POOR_STARTS.items():
         data, config, unspoiled = starts[position]
         poor = outcomes[name] = search(data, config.with_settings(settings), space, args.out / name.replace(" ", "-"))
-        loss, recovered = unspoiled - fmean(poor.unsearched), fmean(poor.gains)
+        loss, recovered = unspoiled - fmean(poor.unsearched), poor.gain.mean
         lines.append(f"{name} loses {loss:.3f}, and the search gains {recovered:.3f}")
         has_missed |= recovered < MIN_RECOVERED * loss
     print(outcomes_text(outcomes), *lines, sep="\n")

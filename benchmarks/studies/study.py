@@ -113,7 +113,8 @@ def main() -> int:
     rows_by_set = {cell.of.name: cell.rows() for cell in cells}
     for cell in cells:
         rows = rows_by_set[cell.of.name]
-        (Path(args.out) / f"{cell.of.name}.json").write_text(json.dumps([asdict(row) for row in rows], indent=1))
+        values = [{name: value for name, value in asdict(row).items() if name != "hits"} for row in rows]
+        (Path(args.out) / f"{cell.of.name}.json").write_text(json.dumps(values, indent=1))
         patience = f"patience {cell.of.patience}, at most " if cell.of.patience else ""
         print(f"\n{cell.of.name}, {patience}{cell.of.epochs} epochs\n\n{table_of(rows)}")
     if args.repeats > 1:

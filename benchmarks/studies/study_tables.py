@@ -3,20 +3,27 @@
 import json
 import math
 import statistics
-from collections.abc import Mapping, Sequence
-from dataclasses import dataclass
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
+from dataclasses import dataclass, replace
+from functools import partial
 from typing import Any
 
+import numpy as np
+
+from benchmarks.shared.intervals import Hits, gain, hits_of
 from benchmarks.shared.table import table
 from benchmarks.studies.study_runs import CPU_FILE, TWICE, StudySet, Variant, all_variants, run_directory
 from gblend.methods import RunSpec, needed_runs
 from gblend.methods.planning import default_methods
 from gblend.recipes import features
-from gblend.results.advice import best_method
-from gblend.results.comparison_table import comparison_table
+from gblend.results.choice import best_method
+from gblend.results.comparison import compare_runs
+from gblend.results.text_format import with_interval
+from gblend.runs.finished_runs import FinishedRun, read_run
 from gblend.runs.run_scores import join_runs
 from gblend.schemas.heads import FUSED
-from gblend.schemas.run import HeadScore, PredictionScores, RunResult, run_result
+from gblend.schemas.run import REFIT, HeadScore, PredictionScores, RunResult, run_result
+from gblend.scoring.predictors import choice_of, combine_outputs
 from gblend.storage.documents import read_json
 
 SINGLE_RUN = "uni:"
@@ -37,6 +44,8 @@ class Row:
     """Mean accuracy on val."""
     test: tuple[float, ...]
     """Accuracy on test in every repeat."""
+    hits: tuple[Hits, ...]
+    """The right test clips in every repeat."""
     branch_epochs: float
     """Cost in branch epochs, with the runs that it builds on."""
     cpu_s: float
@@ -62,6 +71,15 @@ class Cell:
         """Return the result of a finished run."""
         return run_result(read_json(str(run_directory(self.out, self.of, variant, rate, repeat) / "result.json")))
 
+    def runs(self, variant: str) -> list[FinishedRun]:
+        """Return the runs of a variant with its best learning rate."""
+        rate = self.rate(variant)
+        return [read_run(str(run_directory(self.out, self.of, variant, rate, i))) for i in range(self.repeats)]
+
+    def hits(self, variant: str, predictor: str) -> list[Hits]:
+        """Return the right test clips of these runs."""
+        return [hits_of(run, predictor if run.result.predictions else "") for run in self.runs(variant)]
+
     def rate(self, variant: str) -> float:
         """Return the learning rate with the best mean accuracy on val, or the lowest of several best ones."""
 
@@ -81,6 +99,7 @@ class Cell:
             {split: [predictor_scores(result, split) for result in results] for split in ("val", "test")},
             branch_epochs=statistics.mean(result.branch_epochs for result in results),
             cpu_s=self.cpu_s(variant, rate),
+            hits_by=partial(self.hits, variant),
         )
 
     def cpu_s(self, variant: str, rate: float) -> float:
@@ -100,15 +119,23 @@ class Cell:
         """Return the row of an ensemble of trained variants, each with its own learning rate."""
         rates = {member: self.rate(member) for member in members}
         joined = [
-            join_runs({m: str(run_directory(self.out, self.of, m, rates[m], i)) for m in members}).predictions
+            join_runs({m: str(run_directory(self.out, self.of, m, rates[m], i)) for m in members})
             for i in range(self.repeats)
         ]
-        predictions = [one for one in joined if one is not None]
+        predictions = [one.predictions for one in joined if one.predictions is not None]
         assert len(predictions) == self.repeats, "an ensemble always has predictors"
         scores = {split: [_values(one.scores[split]) for one in predictions] for split in ("val", "test")}
         rows = [self.row(member) for member in members]
         branch_epochs, cpu_s = sum(row.branch_epochs for row in rows), sum(row.cpu_s for row in rows)
-        return _best_row(name, math.nan, scores, branch_epochs=branch_epochs, cpu_s=cpu_s)
+
+        def hits_by(predictor: str) -> Iterator[Hits]:
+            for member, ensemble, fitted in zip(rows[0].hits, joined, predictions, strict=True):
+                outputs = ensemble.outputs["test"][""]
+                predicted = combine_outputs(predictor, outputs, choice_of(fitted, outputs.heads))
+                is_right = predicted.log_probs.argmax(axis=1) == outputs.labels
+                yield replace(member, values=np.where(predicted.has_prediction, is_right, np.nan))
+
+        return _best_row(name, math.nan, scores, branch_epochs=branch_epochs, cpu_s=cpu_s, hits_by=hits_by)
 
     def rows(self) -> list[Row]:
         """Return all rows, single modalities first."""
@@ -121,12 +148,19 @@ class Cell:
         """Return the row of the method that a comparison of these runs recommends, read by its default predictor."""
         trained = all_variants(self.of, self.modalities)
         methods = [name for name in default_methods(self.modalities, features()) if name in trained]
-        runs = {name: [self.result(name, self.rate(name), i) for i in range(self.repeats)] for name in methods}
-        chosen = best_method(comparison_table([run for of_method in runs.values() for run in of_method]))
+        runs = {name: self.runs(name) for name in methods}
+        chosen = best_method(compare_runs([run for of_method in runs.values() for run in of_method]).table)
         assert chosen is not None, "all runs are scored on val"
         row = self.row(chosen)
-        scores = {split: [_primary_score(run, split) for run in runs[chosen]] for split in ("val", "test")}
-        return _best_row(f"recommended: {chosen}", row.rate, scores, branch_epochs=row.branch_epochs, cpu_s=row.cpu_s)
+        scores = {split: [_primary_score(run.result, split) for run in runs[chosen]] for split in ("val", "test")}
+        return _best_row(
+            f"recommended: {chosen}",
+            row.rate,
+            scores,
+            branch_epochs=row.branch_epochs,
+            cpu_s=row.cpu_s,
+            hits_by=partial(self.hits, chosen),
+        )
 
 
 def predictor_scores(result: RunResult, split: str) -> dict[str, float]:
@@ -146,17 +180,25 @@ def _primary_score(result: RunResult, split: str) -> dict[str, float]:
 
 
 def _values(scores: Mapping[str, HeadScore]) -> dict[str, float]:
-    return {name: score.value for name, score in scores.items()}
+    """Leave out the refitted head: runs do not store its predictions, which an interval needs."""
+    return {name: score.value for name, score in scores.items() if name != REFIT}
 
 
 def _best_row(
-    variant: str, rate: float, scores: Mapping[str, Sequence[dict[str, float]]], *, branch_epochs: float, cpu_s: float
+    variant: str,
+    rate: float,
+    scores: Mapping[str, Sequence[dict[str, float]]],
+    *,
+    branch_epochs: float,
+    cpu_s: float,
+    hits_by: Callable[[str], Iterable[Hits]],
 ) -> Row:
     on_val = {name: statistics.mean(one[name] for one in scores["val"]) for name in scores["val"][0]}
     best = max(on_val, key=lambda name: on_val[name])
     return Row(
         variant=variant,
         predictor=best,
+        hits=tuple(hits_by(best)),
         rate=rate,
         val=on_val[best],
         test=tuple(one[best] for one in scores["test"]),
@@ -177,7 +219,7 @@ def table_of(rows: Sequence[Row]) -> str:
             f"{row.rate:g}",
             f"{row.val:.3f}",
             spread(row.test),
-            *(spread(paired(row, other), signed=True) for other in baselines.values()),
+            *(with_interval(gain(row.hits, other.hits)) for other in baselines.values()),
             f"{row.branch_epochs:.0f}",
             f"{row.cpu_s:.0f}",
         ]
@@ -187,18 +229,13 @@ def table_of(rows: Sequence[Row]) -> str:
     return table([*headers, "branch epochs", "cpu s"], lines)
 
 
-def paired(row: Row, other: Row) -> list[float]:
-    """Return the differences in test accuracy, repeat by repeat."""
-    return [one - two for one, two in zip(row.test, other.test, strict=True)]
-
-
-def spread(values: Sequence[float], *, signed: bool = False) -> str:
+def spread(values: Sequence[float]) -> str:
     """Format the mean and sample standard deviation.
 
-    >>> spread([0.5, 0.52]), spread([-0.01, 0.03], signed=True), spread([])
-    ('0.510+-0.014', '+0.010+-0.028', '')
+    >>> spread([0.5, 0.52]), spread([])
+    ('0.510 (SD 0.014)', '')
     """
     if not values:
         return ""
     sd = statistics.stdev(values) if len(values) > 1 else math.nan
-    return f"{statistics.mean(values):{'+' if signed else ''}.3f}+-{sd:.3f}"
+    return f"{statistics.mean(values):.3f} (SD {sd:.3f})"

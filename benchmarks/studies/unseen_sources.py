@@ -3,9 +3,7 @@
 Each modality alone, ``naive`` and the main methods train with five seeds on every fold of a dataset whose groups are
 its sources. Methods share their seeds, so differences are paired by clip and seed. No setting is tuned.
 
-Each fold is one comparison. The README's verdict joins them: ``gb.load_comparison(*folders, predict_by="fused")``. It
-averages over folds instead of clips, which can change the last digit. In one fold of streets, under a tenth of the
-training clips lack audio, so the other heads predict such test clips in place of the fused one, except for ``naive``.
+Each fold is one comparison, and ``gb.load_comparison(*folders, predict_by="fused")`` joins them.
 """
 
 from collections.abc import Mapping, Sequence
@@ -17,16 +15,16 @@ import numpy as np
 from jaxtyping import Float, Shaped
 
 import gblend as gb
+from benchmarks.shared.intervals import Hits, gain, hits_of
 from benchmarks.shared.table import table
-from benchmarks.studies.source_intervals import estimate
 from gblend.data.annotations import read_folds
 from gblend.data.run_data import resolve_modalities
 from gblend.data.stored_clip_dataset import StoredClipDataset
 from gblend.methods import method_name
-from gblend.runs.finished_runs import predictions_of, read_run
+from gblend.results.text_format import with_interval
+from gblend.runs.finished_runs import read_run
 from gblend.schemas.heads import FUSED
-from gblend.schemas.run import OUTPUTS_FILE, STACK
-from gblend.scoring.head_outputs import load_outputs
+from gblend.schemas.run import STACK
 from gblend.storage.dataset_files import read_dataset_info
 
 CONFIG = gb.recipes.small_cpu().with_settings({"missing": "zero", "epochs": 20, "input.flip": "horizontal"})
@@ -67,18 +65,9 @@ def train_folds(data: str, column: str, methods: Mapping[str, str], *, out: Path
     return folds
 
 
-def hits(folds: Sequence[Fold], title: str, predictor: str = FUSED) -> Float[np.ndarray, "repeats clips"]:
-    """Return 1 where a method predicts the class of a test clip, 0 where it does not, and NaN without a prediction."""
-
-    def of_run(run: gb.Run, clips: int) -> np.ndarray:
-        outputs = load_outputs(f"{run.path}/{OUTPUTS_FILE}", split="test")["test"]
-        predicted = predictions_of(read_run(run.path, predictor), outputs)
-        is_right = predicted.log_probs.argmax(axis=1) == predicted.labels
-        values = np.full(clips, np.nan)
-        values[outputs.positions] = np.where(predicted.has_prediction, is_right, np.nan)
-        return values
-
-    return np.hstack([[of_run(run, len(fold.sources)) for run in fold.runs[title]] for fold in folds])
+def hits(folds: Sequence[Fold], title: str, predictor: str = FUSED) -> list[Hits]:
+    """Return which test clips each run of a method gets right."""
+    return [hits_of(read_run(run.path, predictor)) for fold in folds for run in fold.runs[title]]
 
 
 def scores_text(folds: Sequence[Fold]) -> str:
@@ -93,17 +82,13 @@ def scores_text(folds: Sequence[Fold]) -> str:
     )
     controls = (NAIVE, EQUAL, best_modality)
 
-    def cell(values: np.ndarray, sign: str = "") -> str:
-        value = estimate(values, sources)
-        return f"{value.mean:{sign}.3f} ± {value.total_95:.3f} ({value.seeds_95:.3f})"
-
-    cells = [
-        [title, cell(values), *("" if title == other else cell(values - rows[other], "+") for other in controls)]
-        for title, values in rows.items()
-    ]
+    cells = []
+    for title, runs in rows.items():
+        gains = ["" if title == other else with_interval(gain(runs, rows[other])) for other in controls]
+        cells.append([title, f"{np.mean([np.nanmean(run.values) for run in runs]):.3f}", *gains])
     return (
         f"{table(['', 'accuracy', *(f'minus {title}' for title in controls)], cells)}\n"
-        f"± is a 95 % interval for the seeds and the {len(set(sources))} sources; in brackets, for the seeds alone."
+        f"± is a 95 % interval over the seeds and the {len(folds)} folds of {len(set(sources))} sources."
     )
 
 

@@ -333,8 +333,8 @@ def report(outcomes_by_method: dict[str, list[Outcome]], args: argparse.Namespac
         rows.append(
             [
                 name,
-                f"{statistics.mean(accuracies):.3f} +- {_sd(accuracies):.3f}",
-                f"{statistics.mean(differences):+.3f} +- {_sd(differences):.3f}",
+                f"{statistics.mean(accuracies):.3f} (SD {_sd(accuracies):.3f})",
+                f"{statistics.mean(differences):+.3f} (SD {_sd(differences):.3f})",
                 statistics.mean(outcome.cpu_s for outcome in outcomes),
                 " ".join(f"{weight:.3f}" for weight in weights) or "-",
             ]

@@ -17,10 +17,12 @@ from pathlib import Path
 import matplotlib.figure
 import numpy as np
 
-from benchmarks.shared.table import paired, table
+from benchmarks.shared.intervals import gain
+from benchmarks.shared.table import table
 from benchmarks.studies.digit_clips import SNR_DB, compose
 from benchmarks.studies.digit_models import digit_dataset
 from benchmarks.studies.digit_runs import AUDIO, RATES, VIDEO, Row, Setup, fixed
+from gblend.results.text_format import with_interval
 
 METHODS = {"video alone": f"uni:{VIDEO}"} | {name: name for name in ("naive", "equal", "offline", "online")}
 REVERSED = fixed(video=0.1, audio=0.8)
@@ -45,9 +47,9 @@ def rows_text(rows: Mapping[str, Row]) -> str:
             title,
             f"{row.rate:g}, of {row.rates_tried}",
             mean(row.accuracy),
-            paired(row.accuracy, rows["equal"].accuracy),
+            with_interval(gain(row.hits, rows["equal"].hits)),
             *map(mean, (row.without_audio, row.dead_units, row.stack, row.stack_without_audio)),
-            paired(row.stack, rows["equal"].stack) if row.stack else "",
+            with_interval(gain(row.stack_hits, rows["equal"].stack_hits)) if row.stack else "",
             *(mean([weights.get(head, 0.0) for weights in row.weights]) for head in (VIDEO, AUDIO)),
         ]
         for title, row in rows.items()

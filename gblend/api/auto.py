@@ -8,7 +8,7 @@ from functools import partial
 from typing import Any, Literal, get_args
 
 from gblend.api.auto_dataset import MAX_ERROR_RATE, embedded_dataset, list_clips, log_command, read_source
-from gblend.api.comparison import Comparison
+from gblend.api.comparison import Comparison, result_of
 from gblend.api.dataset import Dataset, Device
 from gblend.api.gpus import require_gpu_type
 from gblend.api.run import Run, load_run, require_device
@@ -36,9 +36,7 @@ from gblend.process.logs import EPOCHS, RESULT, RUN_NOTES, muted
 from gblend.recipes import features
 from gblend.report.comparison_report import report_on
 from gblend.report.model_report import ModelReport
-from gblend.results.comparison import compare_runs
 from gblend.results.model_score import ModelScore
-from gblend.runs.finished_runs import read_run
 from gblend.schemas.checks import require_one_of
 from gblend.schemas.run import AUTO_DATA, REPORT_FILE
 from gblend.storage.outputs import claim_output
@@ -277,6 +275,6 @@ def _compare(training: _Training, page: ModelReport) -> Comparison:
     log_command("compare", "features", "--data", data, "--out", out, "--seeds", *map(str, seeds), *training.flags)
     train = partial(train_comparison, data, config, out=out, seeds=seeds, save=Comparison.save_table)
     comparison = again_if_changed(root, train)
-    compared = compare_runs([read_run(each.path, None, config.measure_by) for each in comparison.runs])
+    compared = result_of(comparison)
     report_on(compared, out=f"{root}/{REPORT_FILE}", data=absolute(data), clips_per_split=0, next_steps=[], model=page)
     return comparison

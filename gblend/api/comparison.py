@@ -1,6 +1,7 @@
 """`Comparison`: finished runs side by side."""
 
 import html
+import math
 import os
 from collections.abc import Callable, Sequence
 from typing import Any, Literal
@@ -63,12 +64,12 @@ class Comparison(Tabular):
 
     @property
     def advice(self) -> list[str]:
-        """The recommendation and its reasons, in sentences."""
+        """The verdict (whether joint training hurts, what a remedy gains, what to use), and then its details."""
         return self._result.advice.sentences
 
     @property
     def table(self) -> pa.Table:
-        """A row per method: mean and standard deviation of its score on val and on test, and its cost."""
+        """A row per method: mean and standard deviation of its score on val and test, training score, cost."""
         table = self._result.table
         rows: list[dict[str, Any]] = []
         for row in table.rows:
@@ -76,7 +77,11 @@ class Comparison(Tabular):
             for split in ("val", "test"):
                 score = row.scores(split).get(row.primary)
                 values |= {split: score and score.mean, f"{split}_sd": score and score.sd}
-            rows.append({**values, "branch_epochs": row.branch_epochs, "seconds": row.seconds})
+            training = {
+                "train": row.training.score if math.isfinite(row.training.score) else None,
+                "cost": row.training.cost,
+            }
+            rows.append({**values, "branch_epochs": row.branch_epochs, "seconds": row.seconds} | training)
         return pa.Table.from_pylist(rows)
 
     def to_arrow(self) -> pa.Table:
@@ -90,7 +95,7 @@ class Comparison(Tabular):
     def to_text(self, *, columns: int | None = None, program: str = "gblend", brief: bool = False) -> str:
         """Return the verdict, the table and the reasons, wrapped at a width. Commands start with ``program``.
 
-        ``brief`` leaves the table and the reasons for a recommendation out, as `gblend compare` does.
+        ``brief`` leaves the detailed table and the reasons out, as `gblend compare` does.
         """
         commands = [f"{program}{line.removeprefix('gblend')}" for line in self._next_steps or ()]
         return self._result.to_text(columns=columns, next_steps=commands, brief=brief)
@@ -124,7 +129,7 @@ class Comparison(Tabular):
         evaluate_runs(
             runs, data=absolute(data) if data else "", split=split, views=windows, precision=precision, compute=compute
         )
-        result = compare_runs(self._result.runs)
+        result = compare_runs(self._result.runs, data=absolute(data) if data else "")
         return Comparison(result, path=self.path, data=self._data, commands=self._commands, unfinished=self.unfinished)
 
     def save(self, out: PathLike) -> None:
@@ -158,8 +163,11 @@ class Comparison(Tabular):
 
         require_suffix(os.fspath(out), ".html", ".htm", holds="an HTML page")
         require_writable_file(absolute(out))
+        result = self._result
+        if data and result.lacks_groups:
+            result = compare_runs(result.runs, data=absolute(data))
         return report_on(
-            self._result,
+            result,
             out=absolute(out),
             title=title,
             data=absolute(data) if data else self._data,
@@ -173,8 +181,8 @@ class Comparison(Tabular):
         from gblend.report.page import standalone
         from gblend.report.score_figures import advice_figure
 
-        advice = self._result.advice
-        return standalone(advice_figure(advice, self._result.table)) if advice.scores else ""
+        figure = advice_figure(self._result.advice, self._result.table)
+        return figure and standalone(figure)
 
     def __repr__(self) -> str:
         return self.to_text(columns=120)
@@ -185,13 +193,20 @@ class Comparison(Tabular):
         def row(tag: str, cells: Sequence[str]) -> str:
             return f"<tr>{''.join(f'<{tag}>{html.escape(cell)}</{tag}>' for cell in cells)}</tr>"
 
-        first, *reasons = map(html.escape, [*self.advice, *self._result.notes])
+        answers = self._result.advice.answers
+        first = "<br>".join(map(html.escape, answers))
+        reasons = map(html.escape, [*self.advice[len(answers) :], *self._result.notes])
         return (
             f'<p><b>{first}</b></p><div style="max-width: 32em">{self._figure()}</div>'
             f"<table><thead>{row('th', titles)}</thead>"
             f"<tbody>{''.join(row('td', line) for line in lines)}</tbody></table>"
             f"<ul>{''.join(f'<li>{reason}</li>' for reason in reasons)}</ul>"
         )
+
+
+def result_of(comparison: Comparison) -> ComparisonResult:
+    """Return what a comparison has computed, for the page of `auto`."""
+    return comparison._result
 
 
 def load_comparison(*paths: PathLike, predict_by: str | None = None, measure_by: str | None = None) -> Comparison:

@@ -89,7 +89,7 @@ class Conclusion:
             )
         if final := compare_rows(final_runs(out, selection.winner)):
             write_json(f"{out}/{FINAL_FILE}", [table.to_json() for table in final.tables])
-        write_search_report(out, out=f"{out}/{REPORT_FILE}")
+        write_search_report(out, out=f"{out}/{REPORT_FILE}", final=final)
         best_config = self._schedule_of(selection.winner).without(CHOICE_OF_CLIPS).config(self.plain)
         return SearchResult(
             search,

@@ -15,6 +15,7 @@ from gblend.api.settings import Schedule, resolve_compute, resolve_settings, war
 from gblend.api.training_clips import group_by_training_clips
 from gblend.api.unused_warnings import warn_of_unused_settings
 from gblend.config import ComputeConfig, TrainConfig
+from gblend.data.annotations import fold_column
 from gblend.data.clip_index import resolve_modalities
 from gblend.errors import InputError, JobError
 from gblend.methods import Method, MethodLike, Online, method_name
@@ -149,8 +150,8 @@ def compare(
     *,
     out: PathLike,
     methods: Sequence[MethodLike] = (),
-    seeds: Iterable[SupportsIndex] = SEEDS,
-    folds: str = "",
+    seeds: Iterable[SupportsIndex] | None = None,
+    folds: str | int = "",
     schedule: Schedule | None = None,
     init: PathLike | None = None,
     compute: ComputeConfig | None = None,
@@ -164,16 +165,20 @@ def compare(
         methods: Names, such as ``"offline"``, and custom methods. Runs that they build on are added, and on feature
             vectors ``linear``. Default: the unimodal methods, ``naive``, ``equal``, ``offline``, the ensembles, and the
             method of the schedule. A name may have settings of its own: ``"naive(learning_rate=0.01)"``.
-        seeds: Each method is trained once with each seed.
-        folds: Column of the dataset with folds, for cross-validation instead of seeds. Each fold is the test split
-            once; the next fold is val, and the others train.
+        seeds: Each method is trained once with each seed, on each fold. Default: 0, 1 and 2; with folds, 0.
+        folds: For cross-validation, a number of folds to draw from whole groups, or a column of the dataset with
+            folds. Each fold is the test split once; the next fold is val, and the others train. So that no two folds
+            share a seed, seed s becomes s * folds + i on fold i.
         schedule: ``best.json`` of a search. It replaces the settings of a recipe that is given by name or as a
             function. Of a `TrainConfig`, it replaces the settings that equal the built-in recipe.
         init: A `Run` or `SearchResult` to start from, or its directory (`TrainConfig.init`).
         compute: Workers and their resources. Default: one process on the CPU for each run, on all cores.
     """
+    if seeds is None:
+        seeds = SEEDS[:1] if folds else SEEDS
     require(isinstance(seeds, Iterable), "seeds", "a list of seeds, such as [0, 1, 2] or range(3)", repr(seeds))
     data, out, run_seeds = path_text(data), path_text(out), tuple(map(int, seeds))
+    folds = "" if folds in ("", None) else fold_column(folds, absolute(data), read_dataset_info(absolute(data)))
     chosen = partial(
         train_comparison, methods=methods, seeds=run_seeds, folds=folds, schedule=schedule, init=init, compute=compute
     )
@@ -199,8 +204,8 @@ def train_comparison(
     commands = partial(next_commands, **as_given, compute=compute or ComputeConfig())
     data, out, seeds = absolute(data), absolute(out), tuple(seeds)
     compute = resolve_compute(compute, data)
-    if folds and seeds != SEEDS:
-        raise InputError("--folds trains once on every fold, with a seed for each; leave --seeds out")
+    if min(seeds, default=0) < 0:  # Here, because folds change the seeds.
+        raise InputError(f"seeds must not be negative, got {min(seeds)}")
     choose = partial(_choose_methods, [methods] if isinstance(methods, str | type | Method) else methods, data, out)
     with claim_output(out):
         resolved = resolve_settings(
@@ -227,7 +232,8 @@ def train_comparison(
             directory_of=lambda run: f"{out}/runs/{run.name}",
             group=out,
         )
-        each_fold = {fold: (seed,) for seed, fold in enumerate(resolved.folds)} or {config.fold: seeds}
+        tested = resolved.folds or (config.fold,)
+        each_fold = {fold: [seed * len(tested) + at for seed in seeds] for at, fold in enumerate(tested)}
         with resolved.explain_errors():
             plans = join_refusals(
                 partial(plan_fold, *group, seeds=its_seeds)
@@ -242,7 +248,7 @@ def train_comparison(
         logger.info(f"comparing {_planned(plans, names, seeds=seeds, folds=folds)}")
         _train(plans, compute, out)
         runs = [read_run(run.directory, config.predict_by, config.measure_by) for plan in plans for run in plan.runs]
-        comparison = Comparison(compare_runs(runs), path=out, data=data, commands=commands)
+        comparison = Comparison(compare_runs(runs, data=data), path=out, data=data, commands=commands)
         save(comparison, out)
     trained = [run for run in runs if run.history]
     if trained and all(map(has_diverged, trained)):
@@ -273,7 +279,7 @@ def _choose_methods(
 
 def _planned(plans: Sequence[Plan], chosen: Sequence[str], *, seeds: Sequence[int], folds: str) -> str:
     runs = [run.spec for plan in plans for run in plan.runs]
-    repeated = f"on {len(plans)} folds of {folds}" if folds else f"with seeds {', '.join(map(str, seeds))}"
+    repeated = f"on {len(plans)} folds ({folds})" if folds else f"with seeds {', '.join(map(str, seeds))}"
     added = list(dict.fromkeys(run.method for run in runs if run.method not in chosen))
     needed = f", and {join_words(added)}, which they build on" if added else ""
     finished = len(runs) - sum(plan.pending for plan in plans)

@@ -1,5 +1,6 @@
 """Reads the annotations that a dataset has beside its shards (`gblend.schemas.tables`)."""
 
+import re
 from collections import Counter
 from collections.abc import Collection, Sequence
 from dataclasses import dataclass, replace
@@ -8,8 +9,11 @@ from functools import lru_cache
 import numpy as np
 import pyarrow as pa
 
+from gblend.data.folds import group_folds, join_sets
+from gblend.data.text_column import TextColumn
 from gblend.errors import InputError
-from gblend.schemas import DatasetInfo, Task
+from gblend.holdout import Label
+from gblend.schemas import DatasetInfo
 from gblend.schemas.checks import require_columns
 from gblend.schemas.layout import require_annotations_name
 from gblend.schemas.tables import SPLITS, annotations_schema, ledger_of, own_columns, pc
@@ -33,7 +37,7 @@ def read_annotations(data: str, info: DatasetInfo, fold: str = "") -> pa.Table:
     require_columns(table.schema, annotations_schema(info.tasks), what=path, remedy=HINT)
     if fold:
         column, _, value = fold.partition("=")
-        texts = fold_texts(table, column, info.tasks, data=data).to_pylist()
+        texts = fold_texts(table, column, info, data=data)
         splits = pa.array(splits_of_fold(texts, value), pa.string())
         table = table.set_column(table.schema.get_field_index("split"), "split", splits)
     return table
@@ -96,7 +100,7 @@ class Folds:
 def read_folds(data: str, info: DatasetInfo, column: str) -> Folds:
     """Count the stored clips of every fold."""
     table = read_annotations(data, info)
-    texts = fold_texts(table, column, info.tasks, data=data).to_pylist()
+    texts = fold_texts(table, column, info, data=data)
     stored = zip(texts, table["group"].to_pylist(), table["ledger.status"].to_pylist(), strict=True)
     rows = [(text, group) for text, group, status in stored if status == "ok"]
     counts = Counter(text for text, _ in rows)
@@ -118,7 +122,8 @@ def fold_of_run(data: str, info: DatasetInfo, fold: str, heldout: Collection[str
         return ""
     table = read_annotations(data, info)
     is_other = heldout is not None and set(heldout).isdisjoint(table["clip_id"].to_pylist())
-    return "" if is_other or fold.partition("=")[0] not in table.column_names else fold
+    column = fold.partition("=")[0]
+    return fold if not is_other and (column in table.column_names or DRAWN_FOLDS.fullmatch(column)) else ""
 
 
 def rows_by_shard(annotations: pa.Table) -> dict[str, pa.Table]:
@@ -133,16 +138,54 @@ def rows_by_shard(annotations: pa.Table) -> dict[str, pa.Table]:
     return {shards[first]: rows.slice(first, end - first) for first, end in zip(bounds, ends, strict=True)}
 
 
-def fold_texts(annotations: pa.Table, column: str, tasks: tuple[Task, ...], *, data: str) -> pa.ChunkedArray:
-    """Return the fold of every clip as text; null if it has none."""
-    names = [*own_columns(annotations, tasks).column_names, "group"]
+DRAWN_FOLDS = re.compile(r"(-?[0-9]+)-fold")
+"""Names that stand for a column of so many drawn folds, such as ``5-fold``."""
+
+
+def fold_column(folds: str | int, data: str, info: DatasetInfo) -> str:
+    """Return the column for ``--folds``, which is the name of one, or a number of folds to draw."""
+    drawn = f"{folds}-fold"
+    is_number = DRAWN_FOLDS.fullmatch(drawn) and folds not in read_own_columns(data, info).column_names
+    return drawn if is_number else str(folds)
+
+
+@lru_cache(maxsize=1)
+def _drawn_folds(data: str, file: str, label_columns: tuple[str, ...], count: int) -> tuple[str | None, ...]:
+    """Divide the stored, labelled clips into stratified folds of whole groups and files."""
+    table = _read_table(data, file)
+    is_labelled = np.any([table[name].is_valid().to_numpy() for name in label_columns], axis=0)
+    rows = np.flatnonzero(is_labelled & pc.equal(table["ledger.status"], "ok").to_numpy())
+    clips = table.take(rows)
+    groups, files = (TextColumn(clips[name].combine_chunks()).codes() for name in ("group", "uri"))
+    if len(rows):
+        groups = join_sets(groups, files)
+    most = len(np.unique(groups))
+    if not 3 <= count <= most:
+        raise InputError(
+            f"--folds must be at least 3 (test, val and train) and at most the {most} groups of labelled clips in "
+            f"{data}, got {count}; choose another number, or name a column of folds"
+        )
+    labels: list[set[Label]] = [set() for _ in rows]
+    for name in label_columns:
+        for of_clip, label in zip(labels, clips[name].to_pylist(), strict=True):
+            classes = [label] if isinstance(label, int) else label or []
+            of_clip.update((name, each) for each in classes)
+    fold_of = dict(zip(rows.tolist(), map(str, group_folds(labels, groups, count, seed=0)), strict=True))
+    return tuple(map(fold_of.get, range(len(table))))
+
+
+def fold_texts(annotations: pa.Table, column: str, info: DatasetInfo, *, data: str) -> Sequence[str | None]:
+    """Return the fold of every clip as text; None if it has none."""
+    names = [*own_columns(annotations, info.tasks).column_names, "group"]
+    if column not in names and (drawn := DRAWN_FOLDS.fullmatch(column)):
+        return _drawn_folds(data, info.annotations, tuple(task.column for task in info.tasks), int(drawn[1]))
     if column not in names:
         raise InputError(
             f"{data} has no column {column!r} of folds; it has {', '.join(names)}; add the column to your table, make "
-            "the manifest again and run `gblend preprocess`"
+            "the manifest again and run `gblend preprocess`, or give --folds a number"
         )
-    texts = annotations[column].cast(pa.string())
-    folds = fold_names(texts.to_pylist())
+    texts = annotations[column].cast(pa.string()).to_pylist()
+    folds = fold_names(texts)
     if len(folds) < 3:
         raise InputError(
             f"column {column!r} of {data} has {len(folds)} folds ({', '.join(folds)}); at least 3 are needed, "

@@ -2,7 +2,7 @@
 
 import difflib
 import re
-from collections.abc import Iterable, Mapping, Sequence
+from collections.abc import Iterable, Sequence
 from dataclasses import dataclass, is_dataclass
 from hashlib import sha256
 
@@ -161,14 +161,13 @@ def name_in_row(row: str) -> str:
     return row.partition(" (")[0]
 
 
-def find_row(method: str, val_scores: Mapping[str, float]) -> str:
-    """Return the row that stands for a method: that with its name, or else its variant that is best on val.
+def base_name(row: str) -> str:
+    """Return the name that all variants of a row's method share.
 
-    >>> find_row("naive", {"equal": 0.9, "naive(epochs=1)": 0.5, "naive(epochs=3)": 0.7})
-    'naive(epochs=3)'
+    >>> base_name("naive(epochs=3)"), base_name("naive (optim.learning_rate 0.01)")
+    ('naive', 'naive')
     """
-    variants = sorted(row for row in val_scores if row.partition("(")[0] == method)
-    return method if method in variants else max(variants, key=val_scores.__getitem__, default=method)
+    return name_in_row(row).partition("(")[0]
 
 
 def modality_of_row(row: str) -> str:
@@ -210,8 +209,6 @@ def method_order(rows: Iterable[str]) -> tuple[str, ...]:
     ranks = {name: rank for rank, name in enumerate([*known, UNIMODAL_PREFIX, *BUILT_IN])}
 
     def rank(row: str) -> tuple[int, str]:
-        return ranks.get(
-            name_in_row(row).partition("(")[0], ranks[UNIMODAL_PREFIX] if modality_of_row(row) else len(ranks)
-        ), row
+        return ranks.get(base_name(row), ranks[UNIMODAL_PREFIX] if modality_of_row(row) else len(ranks)), row
 
     return tuple(sorted(set(rows), key=rank))

@@ -70,18 +70,19 @@ def load_gains(
 
     None if one of the two is missing, if their predictions were not stored, or if they share no clip. Without
     ``class_names``, in the order of the labels, classes are numbered. ``joint`` is the result of
-    `gblend.results.advice.best_joint_method`, the same for all tasks.
+    `gblend.results.choice.best_joint_method`, the same for all tasks.
     """
     if joint is None or table.best_single is None:
         return None
     joint_runs, single_runs = (
-        {run.result.seed: run for run in runs if run.result.method == method} for method in (joint, table.best_single)
+        {(run.result.seed, run.result.fold): run for run in runs if run.result.method == method}
+        for method in (joint, table.best_single)
     )
-    seeds = tuple(sorted(set(joint_runs) & set(single_runs)))
+    pairs = sorted(set(joint_runs) & set(single_runs))
     by_seed = []
-    for seed in seeds:
-        ours = load_predictions(joint_runs[seed], split=table.split, task=table.task)
-        theirs = load_predictions(single_runs[seed], split=table.split, task=table.task)
+    for pair in pairs:
+        ours = load_predictions(joint_runs[pair], split=table.split, task=table.task)
+        theirs = load_predictions(single_runs[pair], split=table.split, task=table.task)
         if ours is None or theirs is None:
             return None
         by_seed.append(compare_classes(ours, theirs))
@@ -98,10 +99,10 @@ def load_gains(
         return None
     return ClassGains(
         joint=joint,
-        predictor=joint_runs[seeds[0]].result.primary,
+        predictor=joint_runs[pairs[0]].result.primary,
         single=table.best_single,
         split=table.split,
-        seeds=seeds,
+        seeds=tuple(seed for seed, _ in pairs),
         classes=tuple(sorted(classes, key=lambda each: (-each.mean, each.name))),
         metric="average precision" if table.metric == "mAP" else "accuracy",
         task=table.task,

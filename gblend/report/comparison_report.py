@@ -120,7 +120,7 @@ def _difference_notes(runs: Sequence[FinishedRun]) -> list[str]:
             "These runs were trained on different versions of the annotations (labels, groups or splits), so their "
             f"scores do not compare methods. {_versions_text(runs)}"
         )
-    # Every fold has a seed of its own, and other clips to train on.
+    # Every fold has other clips to train on.
     of_data = {"data_fingerprint"} if corrected or any(run.result.fold for run in runs) else set()
     ignored = {
         "method",
@@ -139,10 +139,10 @@ def _difference_notes(runs: Sequence[FinishedRun]) -> list[str]:
     differing = [name for name in differing_settings([run.config for run in runs]) if name not in ignored]
     if any(code_changes(*pair) for pair in combinations([stored_code(run.config) for run in runs], 2)):
         differing.append(CODE)
-    folds: dict[int, set[str]] = {}
+    folds: dict[str, set[str]] = {}
     for run in runs:
-        folds.setdefault(run.result.seed, set()).add(run.result.fold)
-    if any(len(of_seed) > 1 for of_seed in folds.values()):
+        folds.setdefault(run.result.method, set()).add(run.result.fold)
+    if any(not (one <= other or other <= one) for one, other in combinations(folds.values(), 2)):
         differing.append("fold")
     if not differing:
         return notes

@@ -10,13 +10,12 @@ from gblend.data.split import open_split
 from gblend.data.stored_clip import StoredClip
 from gblend.report.model_report import ShownClip, WrongClip, wrong_clips
 from gblend.report.previews import Previews
-from gblend.report.sample_clips import same_labels
 from gblend.results.mistakes import JudgedClips
 from gblend.runs.finished_runs import FinishedRun, main_prediction
 from gblend.runs.trained_network import stored_inputs
 from gblend.schemas.heads import FUSED, tasks_by_key
 from gblend.schemas.run import OUTPUTS_FILE
-from gblend.scoring.head_outputs import HeadOutputs, load_outputs
+from gblend.scoring.head_outputs import HeadOutputs, load_outputs, same_labels
 from gblend.storage.dataset_files import read_dataset_info
 
 SHOWN_CLIPS = 9

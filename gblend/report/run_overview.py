@@ -12,7 +12,6 @@ from gblend.report.page import Figure, Section, figure_section, head_ink, panel
 from gblend.results.advice import Advice
 from gblend.results.comparison import ComparisonResult
 from gblend.results.method_runs import loss_unit, task_keys
-from gblend.results.reasons import noise_text
 from gblend.results.table import ComparisonTable
 from gblend.results.text_format import capitalize, decimal
 from gblend.runs.finished_runs import FinishedRun
@@ -54,12 +53,11 @@ def run_overview(comparison: ComparisonResult) -> RunOverview:
 
 
 def run_advice(comparison: ComparisonResult) -> Advice:
-    """Return the verdict with the score as its headline, unless it warns, and without the noise between methods."""
+    """Return the verdict with the score as its headline, unless it warns."""
     advice, table = comparison.advice, comparison.table
-    advice = replace(advice, reasons=tuple(reason for reason in advice.reasons if reason != noise_text(table)))
     if advice.headline or not math.isfinite(score := table.score(table.rows[0])):
         return advice
-    return replace(advice, headline=f"{decimal(score)} {table.split} {table.metric_label}", details=advice.sentence)
+    return replace(advice, headline=f"{decimal(score)} {table.split} {table.metric_label}")
 
 
 def _score_table(table: ComparisonTable) -> ScoreTable:

@@ -23,11 +23,19 @@ from gblend.report.run_overview import run_advice, run_overview
 from gblend.report.sample_clips import SampleClip, SamplePredictions, animation, logmel_svg, right_counts
 from gblend.report.score_figures import accuracy_figure, advice_caption, advice_figure
 from gblend.report.step_figures import step_views
-from gblend.results.advice import best_joint_method, best_method
+from gblend.results.choice import best_joint_method, best_method
 from gblend.results.comparison import ComparisonResult, next_steps_title
 from gblend.results.method_runs import ACCURACY_UNITS, estimated_groups
 from gblend.results.table import ComparisonTable
-from gblend.results.table_columns import Column, comparison_columns, predictor_columns, same_seeds, views_columns
+from gblend.results.table_columns import (
+    Column,
+    comparison_columns,
+    predictor_columns,
+    same_seeds,
+    verdict_caption,
+    verdict_columns,
+    views_columns,
+)
 from gblend.results.text_format import PREDICTOR_MEANINGS, PREDICTOR_NAMES, decimal, ogr_text, seeds_text
 from gblend.runs.environment import distinct
 from gblend.runs.finished_runs import FinishedRun
@@ -83,7 +91,10 @@ def write_report(
         notes=notes,
         advice=run_advice(comparison) if is_run else advice,
         figure=Markup(advice_figure(advice, table)),
-        figure_caption=advice_caption(advice),
+        figure_caption=advice_caption(table),
+        verdict_columns=verdict_columns(table, comparison.predictors[0]) if len(table.rows) > 1 else [],
+        verdict_labels=[label_of_row(row.method) for row in table.rows],
+        verdict_caption=verdict_caption(table, advice.guess),
         next_intro=next_steps_title(next_steps),
         next_steps=next_steps,
         joint_predictor=PREDICTOR_NAMES[table.joint_predictor],
@@ -140,7 +151,7 @@ def _column_groups(table: ComparisonTable) -> list[list[tuple[str, list[Column]]
     columns = comparison_columns(table)
     main = [
         ("", columns["score"]),
-        (f"difference, paired by {table.repeat}", columns["differences"]),
+        ("difference of the fused or only heads", columns["differences"]),
         ("cost of one run", columns["cost"]),
         ("", [] if same_seeds(table) else columns["repeats"]),
     ]
@@ -203,7 +214,7 @@ def _subtitle(comparison: ComparisonResult, summary: DatasetCounts | None) -> st
     epochs = sorted({run.result.epochs for run in runs})
     parts = [
         *([] if len(runs) == 1 else ["1 method" if methods == 1 else f"{methods} methods"]),
-        f"seed {seeds[0]}" if len(seeds) == 1 else seeds_text(len(seeds), table.repeat),
+        f"seed {seeds[0]}" if len(seeds) == 1 else seeds_text(len(seeds), "fold" if table.repeat == "fold" else "seed"),
         f"{epochs[0]} epochs" if len(epochs) == 1 else f"{epochs[0]} to {epochs[-1]} epochs",
     ]
     if table.clips:

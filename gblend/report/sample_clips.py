@@ -30,14 +30,14 @@ from gblend.data.split import open_split
 from gblend.data.stored_clip import StoredClip
 from gblend.methods import method_of_row
 from gblend.report.page import panel
-from gblend.results.advice import best_method
+from gblend.results.choice import best_method
 from gblend.results.comparison import ComparisonResult
 from gblend.runs.finished_runs import FinishedRun, predictions_of
 from gblend.schemas import DatasetInfo, Task
 from gblend.schemas.heads import head_name, tasks_by_key
 from gblend.schemas.run import HOLDOUT_FILE, OUTPUTS_FILE
 from gblend.schemas.task import class_names
-from gblend.scoring.head_outputs import HELDOUT, HeadOutputs, load_outputs
+from gblend.scoring.head_outputs import HELDOUT, HeadOutputs, load_outputs, same_labels
 from gblend.storage.dataset_files import read_dataset_info
 from gblend.storage.documents import read_json
 
@@ -273,25 +273,6 @@ def _prediction(head: str, log_probs: np.ndarray, true_classes: Sequence[int], t
         probability=probability,
         right=best in true_classes if true_classes else probability < 0.5,
     )
-
-
-def same_labels(outputs: HeadOutputs, labels: Sequence[int | list[int] | None]) -> bool:
-    """Return whether a run was scored on clips with these labels in this order.
-
-    >>> outputs = HeadOutputs(
-    ...     heads=("rgb",), log_probs=np.log([[[0.9, 0.1], [0.5, 0.5]]]), counted=np.array([[True, False]]),
-    ...     labels=np.array([1, -1]), positions=np.arange(2))
-    >>> same_labels(outputs, [1, None]), same_labels(outputs, [0, None]), same_labels(outputs, [1])
-    (True, False, False)
-    """
-    if len(labels) != len(outputs.labels) or not np.array_equal(outputs.positions, np.arange(len(labels))):
-        return False
-    if outputs.several:
-        return all(
-            of_clip is None or sorted(of_clip) == np.flatnonzero(stored).tolist()  # type: ignore[arg-type]
-            for of_clip, stored in zip(labels, outputs.labels, strict=True)
-        )
-    return outputs.labels.tolist() == [-1 if label is None else label for label in labels]
 
 
 def right_counts(predictions: Mapping[str, Sequence[HeadPrediction]]) -> str:

@@ -15,37 +15,41 @@ from gblend.schemas.heads import FUSED
 NAME_COLUMNS = 26
 """Longer names of methods get further lines."""
 
-ROW_PX, WIDTH_PX = 34, 350
+ROW_PX, WIDTH_PX = 28, 350
 """Height of a row and width of the figure, so that it fits a phone. On wider pages, it is enlarged."""
 
 
 def advice_figure(advice: Advice, table: ComparisonTable) -> str:
-    """Draw a dot for each score, with a line as long as the noise between two methods. Empty without scores.
-
-    Where two lines overlap, the difference may be chance. Guessing is a vertical line.
-    """
-    if not advice.scores:
+    """Draw a dot for each method, with the interval of its difference to the reference. Empty without two scores."""
+    rows = [row for row in table.rows if math.isfinite(row.plain_score)]
+    if len(rows) < 2:
         return ""
     metric = f"{table.split} {table.metric_label}"
-    described = ", ".join(f"{score.name} {decimal(score.value)}" for score in advice.scores)
-    size_px = (WIDTH_PX, 60 + ROW_PX * len(advice.scores))
-    with panel("headline", f"{metric}: {described}", heads=(), size_px=size_px) as drawn:
+    described = ", ".join(f"{label_of_row(row.method)} {decimal(row.plain_score)}" for row in rows)
+    reference = table.control(table.reference)
+    highest = 0.0
+    with panel("headline", f"{metric}: {described}", heads=(), size_px=(WIDTH_PX, 60 + ROW_PX * len(rows))) as drawn:
         axes = drawn.axes
-        for y, score in enumerate(advice.scores):
-            color, weight = (INK, "bold") if score.recommended else (MUTED, "normal")
-            low, high = max(score.value - advice.noise / 2, 0.0), min(score.value + advice.noise / 2, 1.0)
-            axes.plot([low, high], [y, y], color=color, linewidth=2)
-            axes.plot(score.value, y, "o", color=color, markersize=8, mec=PAPER)
-            beside = {"xytext": (7, 0), "textcoords": "offset points", "va": "center"}
-            axes.annotate(decimal(score.value), (high, y), color=color, fontweight=weight, **beside)
-            below = {**beside, "xytext": (7, -11), "fontsize": "x-small"}
-            axes.annotate(score.cost_text, (high, y), color=MUTED, **below)
+        for y, row in enumerate(rows):
+            color, weight = (INK, "bold") if row.method == advice.method else (MUTED, "normal")
+            difference = row.differences.get(table.reference)
+            noise = 0.0
+            # On other clips, the distance between two dots is not their difference.
+            if difference and reference and table.clips_of(row) == table.clips_of(reference):
+                noise = difference.noise or 0.0
+            high = min(row.plain_score + noise, 1.0)
+            highest = max(highest, high)
+            axes.plot([max(row.plain_score - noise, 0.0), high], [y, y], color=color, linewidth=2)
+            axes.plot(row.plain_score, y, "o", color=color, markersize=6, mec=PAPER)
+            at_right = {"xycoords": ("axes fraction", "data"), "ha": "right", "va": "center"}
+            axes.annotate(decimal(row.plain_score), (1.0, y), color=color, fontweight=weight, **at_right)
+        if reference is not None and math.isfinite(reference.plain_score):
+            axes.axvline(reference.plain_score, color=MUTED, linewidth=1, zorder=0.9)
         if advice.guess is not None:
             axes.axvline(advice.guess, color=MUTED, linewidth=1, linestyle=(0, (2, 2)))
             above = {"xytext": (0, 3), "textcoords": "offset points", "ha": "center"}
             axes.annotate(f"guessing {decimal(advice.guess)}", (advice.guess, -0.6), color=MUTED, **above)
-        name_rows(axes, [wrap_name(score.name, NAME_COLUMNS) for score in advice.scores])
-        highest = min(max(score.value for score in advice.scores) + advice.noise / 2, 1.0)
+        name_rows(axes, [wrap_name(label_of_row(row.method), NAME_COLUMNS) for row in rows])
         axes.set_xlim(0.0, (highest or 1.0) * 1.4)
         axes.set_xticks([tick for tick in axes.get_xticks() if tick <= min(1.0, axes.get_xlim()[1])])
         axes.xaxis.set_major_formatter(lambda value, _: decimal(value, 1))
@@ -53,13 +57,12 @@ def advice_figure(advice: Advice, table: ComparisonTable) -> str:
     return drawn.svg
 
 
-def advice_caption(advice: Advice) -> str:
+def advice_caption(table: ComparisonTable) -> str:
     """Explain the lines of the figure."""
-    lines = "Where two lines overlap, the difference between their scores may be chance."
-    return (
-        f"{lines if advice.noise > 0.0 else 'Mean over seeds.'} Scores are those of the fused or only head, unless a "
-        "predictor is named. Epochs are the cost, with probes and pre-training."
-    )
+    text = "Scores of the fused or only head."
+    if (reference := table.control(table.reference)) is None:
+        return text
+    return f"{text} Bars are 95 % intervals of the difference to {label_of_row(reference.method)}, the solid line."
 
 
 def accuracy_figure(table: ComparisonTable) -> Figure:

@@ -46,13 +46,16 @@ FINAL_COLUMNS: tuple[Group, ...] = ("heads", "metrics", "differences", "cost", "
 WEIGHTS = "Loss weights of the winning trial, after each estimate."
 
 
-def write_search_report(directory: str, *, out: str, title: str = "") -> str:
-    """Write the report of a search from its files, also while it runs, and return its path."""
+def write_search_report(directory: str, *, out: str, title: str = "", final: FinalResult | None = None) -> str:
+    """Write the report of a search from its files, also while it runs, and return its path.
+
+    ``final`` is its final comparison, if the caller has computed it already.
+    """
     trials, config = load_trials(directory), read_object(f"{directory}/{SEARCH_FILE}")
     selection, notes = read_selection(directory, trials), search_notes(trials, planned_trials(directory))
     notes += config.pop(LEAKS, ())
     best, about = selection and selection.winner, read_about(directory)
-    final = compare_rows(final_runs(directory, best))
+    final = final or compare_rows(final_runs(directory, best))
     if final is None:
         notes.append("The final comparison is missing; the command of the search adds it.")
     return write_search_page(

@@ -3,9 +3,12 @@
     api/training.py              plans the runs, and has workers train them (`gblend.workers`)
       comparison.py              joins all that follows, for the terminal, ``table.json`` and the report
         comparison_table.py      fills the table (table.py) with scores, differences and cost of every method
-          noise.py               which differences may be chance
-        advice.py                which method to use, in sentences
-          reasons.py             why, and what else to try
+          differences.py         pairs the runs of two methods, on the clips that stored_predictions.py reads
+            paired_interval.py   the 95 % interval of their difference
+          training_summary.py    cost, epochs and the score on training clips
+        advice.py                the verdict
+          choice.py              which method to use
+          answers.py             its three answers, in sentences
         predictor_scores.py      scores of the same models by every predictor
         run_notes.py             what else readers must know about the runs
       comparison.py              again, `ComparisonResult.to_text`: the advice, then the tables (table_columns.py)

@@ -10,14 +10,17 @@ from typing import Any
 import numpy as np
 
 from gblend.data.choose_window import CENTRAL
+from gblend.methods import label_of_row
 from gblend.methods.average import Average
 from gblend.results.advice import Advice, advise
 from gblend.results.comparison_table import comparison_tables
+from gblend.results.differences import Differences
 from gblend.results.predictor_scores import PredictorRow, left_without, predictor_rows
 from gblend.results.run_notes import divergence, has_diverged, notes_on, was_still_improving, without_diverged_scores
+from gblend.results.stored_predictions import StoredPredictions
 from gblend.results.table import ComparisonTable
-from gblend.results.table_columns import columns_to_text, table_to_text, views_columns
-from gblend.results.text_format import decimal, wrapped
+from gblend.results.table_columns import columns_to_text, table_to_text, verdict_caption, verdict_columns, views_columns
+from gblend.results.text_format import wrapped
 from gblend.results.views import ViewScores, with_evaluations
 from gblend.runs.finished_runs import FinishedRun
 from gblend.schemas.heads import branch_of, task_key_of
@@ -28,9 +31,6 @@ from gblend.scoring.head_metrics import ACCURACY, BALANCED_ACCURACY, F1
 from gblend.scoring.head_outputs import HeadOutputs, load_outputs
 from gblend.storage.documents import to_json
 from gblend.storage.files import exists
-
-BAR_COLUMNS = 30
-"""Length of a bar for a score of 1."""
 
 
 @dataclass(frozen=True, kw_only=True, slots=True)
@@ -48,6 +48,8 @@ class ComparisonResult:
     """What readers must know about the runs (`gblend.results.run_notes`)."""
     views: tuple[ViewScores, ...] = ()
     """Scores by the number of windows per clip; empty if no run was evaluated with more than the central one."""
+    lacks_groups: bool = False
+    """Whether the groups of the clips were not found, as after the dataset has moved."""
 
     @property
     def table(self) -> ComparisonTable:
@@ -59,17 +61,20 @@ class ComparisonResult:
         return next((run for run in self.runs if run.result.method == method), None)
 
     def to_text(self, *, columns: int | None, next_steps: Sequence[str] = (), brief: bool = False) -> str:
-        """Return the advice with a bar for each score, the commands to continue with, the tables, and the reasons.
+        """Return the verdict with its table, the commands to continue with, the tables, and the reasons.
 
         ``columns`` is the width of the terminal. None: there is no terminal and no limit. ``brief`` leaves tables
-        and reasons to the report, if there is a recommendation. Notes limit the scores, so they then come first.
+        and reasons of several methods to the report. Notes limit the scores, so they then come first.
         """
         advice = self.advice
-        first = [wrapped(advice.sentence, columns), bars(advice), wrapped(advice.explanation, columns)]
-        parts = ["\n\n".join(filter(None, first))]
+        parts = [wrapped("\n".join([*advice.answers, advice.explanation]).rstrip(), columns)]
+        if is_comparison := len(self.table.rows) > 1:
+            labels = [label_of_row(row.method) for row in self.table.rows]
+            scores = columns_to_text(labels, verdict_columns(self.table, self.predictors[0]))
+            parts.append(f"{scores}\n{wrapped(verdict_caption(self.table, advice.guess), columns)}")
         if next_steps:
             parts.append("\n".join([next_steps_title(next_steps), *(f"  {line}" for line in next_steps)]))
-        if brief and advice.method is not None and advice.scores:
+        if brief and is_comparison:
             notes = "\n".join(wrapped(f"- {note}", columns) for note in self.notes)
             return "\n\n".join(filter(None, [notes, *parts]))
         for table in self.tables:
@@ -103,17 +108,22 @@ def next_steps_title(commands: Sequence[str]) -> str:
     return "To train this model for use, and to try it:" if len(commands) > 1 else "To try this model:"
 
 
-def compare_runs(runs: Sequence[FinishedRun]) -> ComparisonResult:
-    """Compare finished runs, or describe a single one."""
+def compare_runs(runs: Sequence[FinishedRun], *, data: str = "") -> ComparisonResult:
+    """Compare finished runs, or describe a single one. Their dataset is ``data``, or else the one that they name."""
     evaluated = with_evaluations(runs)
     results = without_empty_folds(evaluated.results)
-    tables = tuple(replace(table, windows=evaluated.views) for table in comparison_tables(results))
-    advice = advise(tables[0], guess_of(runs, tables[0]))
+    stored = StoredPredictions(runs, windows=evaluated.views, data=data)
+    with stored.reading() as read:
+        tables = comparison_tables(results, finished=runs, differences=Differences(read))
+    tables = tuple(replace(table, windows=evaluated.views) for table in tables)
+    val_guess = guess_of(runs, replace(tables[0], split="val")) if len(tables[0].rows) > 1 else None
+    advice = advise(tables[0], guess_of(runs, tables[0]), val_guess=val_guess)
+    # A single run is described by its own files, unless its dataset is given.
+    data_notes = stored.notes(tables[0].split) if data or len(runs) > 1 else []
     trained = [run for run in runs if run.history]
     if trained and all(map(has_diverged, trained)):  # More clips would not help.
         useless = f"No model is of any use: {divergence(trained[0])}."
-        advice = replace(advice, sentence=useless, headline="Training has diverged", details=useless)
-        advice = replace(advice, explanation="", reasons=(), method=None, scores=())
+        advice = Advice(answers=(useless,), headline="Training has diverged", guess=advice.guess)
     elif advice.method is not None:
         dropout = max(r.config.get("modality_dropout", 0.0) for r in runs if r.result.method == advice.method)
         central = without_empty_folds([without_diverged_scores(run) for run in runs])
@@ -129,7 +139,8 @@ def compare_runs(runs: Sequence[FinishedRun]) -> ComparisonResult:
         tables=tables,
         predictors=tuple(predictor_rows(results, table) for table in tables),
         advice=advice,
-        notes=(*notes_on(runs), *evaluated.notes),
+        notes=(*notes_on(runs), *evaluated.notes, *data_notes),
+        lacks_groups=bool(stored.why_no_groups),
         views=evaluated.side_by_side,
     )
 
@@ -195,27 +206,3 @@ def _joint_labels(tasks: Sequence[HeadOutputs]) -> np.ndarray | None:
         return None
     labels = [outputs.labels[counted] for outputs in tasks]
     return labels[0] if len(labels) == 1 else np.unique(labels, axis=1, return_inverse=True)[1].reshape(-1)
-
-
-def bars(advice: Advice) -> str:
-    """Return a line for each score, and one for guessing. Empty without scores.
-
-    >>> from gblend.results.advice import ShownScore
-    >>> scores = (
-    ...     ShownScore(name="rgb alone", value=0.1, branch_epochs=10, recommended=False),
-    ...     ShownScore(name="equal weights", value=0.2, branch_epochs=10, recommended=True))
-    >>> print(bars(Advice(
-    ...     sentence="", explanation="", reasons=(), method="equal", scores=scores, guess=0.05, noise=0.0)))
-      rgb alone      10 epochs  ███ 0.100
-      equal weights  10 epochs  ██████ 0.200 (recommended)
-      guessing                  ██ 0.050
-    """
-    lines = [(s.name, s.cost_text, s.value, " (recommended)" * s.recommended) for s in advice.scores]
-    if lines and advice.guess is not None:
-        lines.append(("guessing", "", advice.guess, ""))
-    names = max((len(line[0]) for line in lines), default=0)
-    costs = max((len(line[1]) for line in lines), default=0)
-    return "\n".join(
-        f"  {name:<{names}}  {cost:>{costs}}  {'█' * round(value * BAR_COLUMNS)} {decimal(value)}{mark}"
-        for name, cost, value, mark in lines
-    )

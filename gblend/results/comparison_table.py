@@ -1,46 +1,67 @@
 """Computes the comparison table of a set of finished runs (`gblend.results.table`).
 
-A model with several heads has several scores. Methods are compared by the *primary* one: that of the only head, of
-the fused head (as in the paper), or of the predictor that ``predict_by`` names. The best unimodal model is the one
-with the highest score in the table, so that no reader sees a better one beside it. Modalities that some clips lack may
-have had the easier clips, so they come after those that were scored on all.
+A model with several heads has several scores. Methods are chosen by the *primary* one: that of the only head, of the
+fused head (as in the paper), or of the predictor that ``predict_by`` names. Their differences are those of the fused
+or only head, because naive training has no other. Val chooses the controls, so that luck on test cannot favor them.
 """
 
 import math
 from collections import defaultdict
-from collections.abc import Iterable, Mapping, Sequence
+from collections.abc import Callable, Iterable, Mapping, Sequence
 from dataclasses import replace
+from operator import attrgetter
 
 from gblend.errors import InputError
-from gblend.methods import Equal, Naive, method_of_row, method_order, modality_of_row
-from gblend.methods.names import find_row
-from gblend.results.noise import Spread, clip_noise, paired_noise, seed_noise, spread, total_noise
-from gblend.results.table import ComparisonTable, Difference, MethodRow
+from gblend.methods import method_of_row, method_order, modality_of_row
+from gblend.methods.names import base_name
+from gblend.results.differences import Difference, Differences, Scoring, plain_predictor, scores_by
+from gblend.results.noise import Spread, spread
+from gblend.results.paired_interval import ROUNDING
+from gblend.results.table import BASELINES, BEST_SINGLE, NAIVE, ComparisonTable, MethodRow
 from gblend.results.text_format import head_order
+from gblend.results.training_summary import TrainingSummary, summarize_training
+from gblend.runs.finished_runs import FinishedRun
 from gblend.runs.upgrades import metric_of, with_same_metric
 from gblend.schemas.heads import FUSED, branches_of, heads_by_task, select_task
 from gblend.schemas.run import STACK, HeadScore, RunResult
 
-NAIVE, EQUAL = Naive().name, Equal().name
+MIN_PREDICTED_FRACTION = 0.9
+"""A model that predicts fewer of the val clips, for lack of its modality, cannot replace one that predicts all."""
 
-BASELINES = (NAIVE, EQUAL, "best single")
-"""Every method is compared with these. ``best single`` is the best unimodal model."""
+Scores = dict[Scoring, HeadScore]
+"""The scores of the runs of one method."""
 
-RunsBySeed = Mapping[int, RunResult]
-"""Runs of one method by seed."""
+Subtract = Callable[[Scores, Scores], Difference | None]
+
+_primary = attrgetter("primary")
 
 
-def comparison_tables(results: Sequence[RunResult], *, also_against: Sequence[str] = ()) -> tuple[ComparisonTable, ...]:
+def comparison_tables(
+    results: Sequence[RunResult],
+    *,
+    finished: Sequence[FinishedRun] = (),
+    differences: Differences | None = None,
+    search_baselines: Sequence[str] = (),
+) -> tuple[ComparisonTable, ...]:
     """Compute the main table, and with several tasks one table for each task after it."""
-    return tuple(comparison_table(results, task, also_against=also_against) for task in ("", *_task_names(results)))
+    return tuple(
+        comparison_table(results, task, finished=finished, differences=differences, search_baselines=search_baselines)
+        for task in ("", *_task_names(results))
+    )
 
 
 def comparison_table(
-    results: Sequence[RunResult], task: str = "", *, also_against: Sequence[str] = ()
+    results: Sequence[RunResult],
+    task: str = "",
+    *,
+    finished: Sequence[FinishedRun] = (),
+    differences: Differences | None = None,
+    search_baselines: Sequence[str] = (),
 ) -> ComparisonTable:
     """Compute the table of one task, or with an empty ``task`` of the only task or of all tasks together.
 
-    ``also_against`` are methods that serve as baselines besides `BASELINES`.
+    ``finished`` has the settings and histories of the same runs, and ``differences`` reads their predictions.
+    ``search_baselines`` are the further baselines of a search, whose differences are those of its primary predictor.
     """
     if not results:
         raise InputError("no run to compare; give at least one finished run")
@@ -53,63 +74,61 @@ def comparison_table(
     results = with_same_metric([_with_scores_of(task, result) for result in results])
     runs = _by_method(results)
     split = "test" if any("test" in result.scores for result in results) else "val"
-    best_single = _best_single_modality(runs, split)
-    val_scores = {method: _method_row(method, runs, {}, split).val_score for method in runs}
-    baselines = {name: find_row(name, val_scores) for name in (NAIVE, EQUAL, *also_against)}
-    if best_single:
-        baselines["best single"] = best_single
-    rows = tuple(_method_row(method, runs, baselines, split) for method in method_order(runs))
-    folds = len({result.fold for result in results if result.fold})
-
-    def noise(of_split: str) -> tuple[float | None, float | None]:
-        """Return the noise by the choice of seeds, and that by the choice of clips."""
-        # A solver gives the same model with every seed, which says nothing about the noise of the others.
-        varying = [row for row in rows if folds > 1 or not method_of_row(row.method).has_solver] or rows
-        means = [score for row in varying if (score := row.scores(of_split).get(row.primary)) is not None]
-        clips = clip_noise(_primary_scores(results, of_split), clips=_scored_clips(results, of_split))
-        scored = {run.fold for run in results if run.fold and _primary_score(run, of_split) is not None}
-        return seed_noise([score for score in means if math.isfinite(score.mean)], folds=len(scored)), clips
-
-    (seeds_95, clips_95), (val_seeds_95, val_clips_95) = noise(split), noise("val")
+    metric = metric_of(results, split)
+    between = (differences or Differences()).between
+    predictor = _primary if search_baselines else plain_predictor
+    compared = {name: scores_by(predictor, own, split=split, task=task) for name, own in runs.items()}
+    on_val = {name: scores_by(_primary, own, split="val", task=task) for name, own in runs.items()}
+    controls = _choose_controls(on_val if any(on_val.values()) else compared, between)
+    controls |= {name: name for name in search_baselines if name in runs}
+    candidates = _candidates(on_val)
+    best = _best(candidates, between)
+    finished = finished or [FinishedRun(name="", config={}, result=run, history=(), estimates=()) for run in results]
+    training = summarize_training(finished, naive=controls.get(NAIVE), task=task, metric=metric)
+    rows = []
+    for method, own in runs.items():
+        others = {name: control for name, control in controls.items() if control != method}
+        gains = {name: between(compared[method], compared[control]) for name, control in others.items()}
+        gap = between(on_val[method], on_val[best]) if best and method in candidates.keys() - {best} else None
+        rows.append(_method_row(own, split=split, gains=gains, val_difference=gap, training=training[method]))
     return ComparisonTable(
         task=task,
         tasks=tasks,
-        metric=metric_of(results, split),
+        metric=metric,
         split=split,
         heads=head_order({*branches_of(h for r in results for h in r.heads), *(r.primary for r in results)}),
-        best_single=best_single,
-        seeds_95=seeds_95,
-        clips_95=clips_95,
-        val_noise=total_noise(val_seeds_95, val_clips_95),
-        val_clips_95=val_clips_95,
+        controls=controls,
+        best_on_val=best,
         heldout_clips=min(run.heldout_clips for run in results),
         clips=_scored_clips(results, split),
         min_seeds=min(len(row.seeds) for row in rows),
-        rows=rows,
-        folds=folds,
+        rows=tuple(rows),
+        folds=len({result.fold for result in results if result.fold}),
     )
 
 
-def _method_row(method: str, runs: Mapping[str, RunsBySeed], baselines: Mapping[str, str], split: str) -> MethodRow:
-    """Compute one row. ``baselines`` has the method that serves as each baseline."""
-    of_method = [run for _, run in sorted(runs[method].items())]
+def _method_row(
+    of_method: Sequence[RunResult],
+    *,
+    split: str,
+    gains: Mapping[str, Difference | None],
+    val_difference: Difference | None,
+    training: TrainingSummary,
+) -> MethodRow:
     primaries = [run.primary for run in of_method]
     primary = FUSED if FUSED in primaries else primaries[0]
-    differences = {
-        name: difference
-        for name, baseline in baselines.items()
-        if baseline in runs and baseline != method
-        if (difference := _difference(runs[method], baseline, runs[baseline], split)) is not None
-    }
     on_folds = [run for run in of_method if run.fold and _primary_score(run, split) is not None]
     return MethodRow(
-        method=method,
+        method=of_method[0].method,
         seeds=tuple(run.seed for run in of_method),
         primary=primary,
         test=_scores_by_head(of_method, "test", primary),
         val=_scores_by_head(of_method, "val", primary),
         others=_other_metrics(of_method, split),
-        differences=differences,
+        differences={name: gain for name, gain in gains.items() if gain is not None},
+        val_difference=val_difference,
+        plain_score=_mean(scores_by(plain_predictor, of_method, split=split)),
+        training=training,
         branch_epochs=spread(run.branch_epochs for run in of_method).mean,
         borrowed_epochs=spread(run.borrowed_epochs for run in of_method).mean,
         seconds=spread(run.seconds for run in of_method).mean,
@@ -123,44 +142,49 @@ def _method_row(method: str, runs: Mapping[str, RunsBySeed], baselines: Mapping[
     )
 
 
-def _difference(runs: RunsBySeed, baseline: str, baseline_runs: RunsBySeed, split: str) -> Difference | None:
-    """Subtract the primary scores of a baseline."""
-    scores, others = ({seed: _primary_score(run, split) for seed, run in of.items()} for of in (runs, baseline_runs))
-    return paired_difference(scores, others, against=baseline, folds={seed: run.fold for seed, run in runs.items()})
+def _choose_controls(scores: Mapping[str, Scores], between: Subtract) -> dict[str, str]:
+    """Return the best variant of each baseline that has one with a score."""
+    variants: dict[str, dict[str, Scores]] = defaultdict(dict)
+    for method, own in scores.items():
+        variants[BEST_SINGLE if modality_of_row(method) else base_name(method)][method] = own
+    return {name: best for name in BASELINES if (best := _best(variants[name], between))}
 
 
-def paired_difference(
-    scores: Mapping[int, HeadScore | None],
-    baseline: Mapping[int, HeadScore | None],
-    *,
-    against: str,
-    folds: Mapping[int, str] | None = None,
-) -> Difference | None:
-    """Subtract the scores of a baseline, for the seeds for which both were scored on the same number of clips.
+def _candidates(on_val: Mapping[str, Scores]) -> dict[str, Scores]:
+    """Keep the methods that can be recommended: single models with a score on nearly all clips of val."""
+    models = {
+        name: own for name, own in on_val.items() if math.isfinite(_mean(own)) and not method_of_row(name).is_ensemble
+    }
+    clips = {
+        name: _distinct_clips((run.fold, score.count) for run, score in own.items()) for name, own in models.items()
+    }
+    return {name: own for name, own in models.items() if clips[name] >= MIN_PREDICTED_FRACTION * max(clips.values())}
 
-    A method that was scored only on clips with audio, for example, may have had the easier clips. ``folds`` has the
-    fold of each seed. Without it, all seeds were scored on the same clips.
-    """
-    pairs = [
-        (seed, score, other)
-        for seed, score in sorted(scores.items())
-        if score is not None and (other := baseline.get(seed)) is not None and score.count == other.count
-    ]
-    if not pairs:
+
+def _best(scores: Mapping[str, Scores], between: Subtract) -> str | None:
+    """Return the method with the highest mean score, unless another one beats it on the clips that both have."""
+    scored = [name for name, own in scores.items() if math.isfinite(_mean(own))]
+    if not scored:
         return None
-    seeds, ones, others = zip(*pairs, strict=True)
-    paired = spread(score.value - other.value for _, score, other in pairs)
-    clips = _distinct_clips((folds[seed] if folds else "", score.count) for seed, score, _ in pairs)
-    noise = paired_noise(ones, others, clips=clips) if clips else None
-    return Difference(against=against, seeds=seeds, values=paired.values, mean=paired.mean, sd=paired.sd, noise=noise)
+    best, *others = sorted(scored, key=lambda name: -_mean(scores[name]))
+    for name in others:
+        lead = between(scores[name], scores[best])
+        if lead is not None and lead.mean > ROUNDING:
+            best = name
+    return best
 
 
-def _by_method(results: Sequence[RunResult]) -> dict[str, dict[int, RunResult]]:
-    runs: dict[str, dict[int, RunResult]] = defaultdict(dict)
-    for result in results:
-        if result.seed in runs[result.method]:
-            raise InputError(f"two runs of {result.method!r} have seed {result.seed}; give one run per method and seed")
-        runs[result.method][result.seed] = result
+def _mean(scores: Scores) -> float:
+    return spread(score.value for score in scores.values()).mean if scores else math.nan
+
+
+def _by_method(results: Sequence[RunResult]) -> dict[str, list[RunResult]]:
+    """Return the runs of each method by seed and fold, in the order of the rows."""
+    runs: dict[str, list[RunResult]] = {method: [] for method in method_order(run.method for run in results)}
+    for run in sorted(results, key=lambda run: (run.seed, run.fold)):
+        if any((other.seed, other.fold) == (run.seed, run.fold) for other in runs[run.method]):
+            raise InputError(f"two runs of {run.method!r} have seed {run.seed}; give one run per method, fold and seed")
+        runs[run.method].append(run)
     return runs
 
 
@@ -176,22 +200,6 @@ def _with_scores_of(task: str, result: RunResult) -> RunResult:
         if (primary := result.primary_score(split, task)) is not None:
             by_branch[result.primary] = primary
     return replace(result, scores=scores)
-
-
-def _best_single_modality(runs: Mapping[str, RunsBySeed], split: str) -> str | None:
-    """Return the ``uni:`` method with the highest mean score, of those that were scored on the most clips."""
-    most_clips: dict[int, int] = defaultdict(int)
-    for by_seed in runs.values():
-        for seed, run in by_seed.items():
-            most_clips[seed] = max(most_clips[seed], _clips(run, split))
-    ranks = {}
-    for method, by_seed in sorted(runs.items()):
-        scored = {seed: score for seed, run in by_seed.items() if (score := _primary_score(run, split)) is not None}
-        if modality_of_row(method) and scored:
-            share = min(score.count / max(most_clips[seed], 1) for seed, score in scored.items())
-            ranks[method] = (share, spread(score.value for score in scored.values()).mean)
-    finite = [method for method, (_, mean) in ranks.items() if math.isfinite(mean)]
-    return max(finite, key=lambda method: ranks[method], default=None)
 
 
 def _scores_by_head(runs: Sequence[RunResult], split: str, primary: str) -> dict[str, Spread]:

@@ -35,9 +35,9 @@ class PredictorRow:
 def predictor_rows(results: Sequence[RunResult], table: ComparisonTable) -> tuple[PredictorRow, ...]:
     """Compute one row per method whose models have several heads. ``table`` compares the same runs."""
     split = table.split
-    single_runs = {run.seed: run for run in results if run.method == table.best_single}
+    single_runs = {(run.fold, run.seed): run for run in results if run.method == table.best_single}
     runs: dict[str, list[RunResult]] = defaultdict(list)
-    for run in sorted(results, key=lambda run: run.seed):
+    for run in sorted(results, key=lambda run: (run.seed, run.fold)):
         if run.predictions is not None and split in run.predictions.scores:
             runs[run.method].append(run)
     rows = []
@@ -45,7 +45,8 @@ def predictor_rows(results: Sequence[RunResult], table: ComparisonTable) -> tupl
         scores: dict[str, list[float]] = defaultdict(list)
         over_single: dict[str, list[float]] = defaultdict(list)
         for run in runs[method]:
-            single = single_runs[run.seed].primary_score(split, table.task) if run.seed in single_runs else None
+            partner = single_runs.get((run.fold, run.seed))
+            single = None if partner is None else partner.primary_score(split, table.task)
             assert run.predictions is not None
             for predictor, score in select_task(run.predictions.scores[split], table.task).items():
                 scores[predictor].append(score.value)

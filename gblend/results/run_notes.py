@@ -4,6 +4,7 @@ The notes are about omitted clips, heads that were never trained, missing scores
 """
 
 import math
+import re
 from collections.abc import Sequence
 from dataclasses import replace
 from typing import Any
@@ -12,7 +13,8 @@ from gblend.config.dotted_names import flag_text
 from gblend.config.settings import flatten_settings, with_defaults
 from gblend.config.versions import RIVALS
 from gblend.errors import InputError
-from gblend.methods import method_of_row
+from gblend.methods import RunSpec, method_of_row, method_order
+from gblend.methods.names import name_in_row
 from gblend.methods.planning import METHOD_SETTINGS
 from gblend.results.text_format import join_words
 from gblend.runs.divergence import TRY_AGAIN, can_try_again
@@ -30,12 +32,62 @@ NO_SETTINGS = ("name", "method", "seed", "fold", "data", "data_fingerprint", WEI
 
 
 def notes_on(runs: Sequence[FinishedRun]) -> tuple[str, ...]:
-    """Return a sentence for everything that readers of the scores must know, each once."""
-    notes = [note for run in runs for note in (*run.result.notes, *_unscored(run.result))]
+    """Return a sentence for everything that readers of the scores must know, each once.
+
+    Notes that name their run count as one if they differ only in that name, in heads and in numbers.
+    """
+    alike: dict[str, list[tuple[str, str]]] = {}
     for run in runs:
-        title = f"{run.result.method} seed {run.result.seed}"
-        notes += [f"{title}: {note}" for note in (divergence(run), _untrained(run)) if note]
-    return tuple(dict.fromkeys(notes))
+        result = run.result
+        title = f"{name_in_row(result.method)} seed {result.seed}"
+        own = [f"{title}: {note}" for note in (divergence(run), _untrained(run)) if note]
+        names = (title, RunSpec(method=name_in_row(result.method), seed=result.seed).name)
+        varying = "|".join([*(rf"\b{re.escape(name)}\b" for name in (*names, *result.heads)), r"\d+"])
+        for note in (*result.notes, *_unscored(result), *own):
+            if note.startswith(names):
+                renamed = note.replace(title, f"{result.method} seed {result.seed}", 1)
+                alike.setdefault(re.sub(varying, "", note), []).append((result.method, renamed))
+            else:
+                alike[note] = [(result.method, note)]
+    notes = []
+    for shared in alike.values():
+        count = f"In {_count_runs([method for method, _ in shared])}, such as " if len(shared) > 1 else ""
+        notes.append(count + shared[0][1])
+    return (*notes, *_comparison_notes([run.result for run in runs]))
+
+
+def _comparison_notes(results: Sequence[RunResult]) -> list[str]:
+    """Report the runs whose scores are not those of a trained fused head, which biases a comparison."""
+    if len(results) == 1:
+        return []
+    notes = []
+    if returned := [result.method for result in results if result.kept_epoch == 0]:
+        notes.append(
+            f"{_count_runs(returned)} returned to epoch 0, the fitted heads, because training did not improve on val. "
+            "Such scores do not show what a method does; try a lower --optim.learning-rate."
+        )
+    if replaced := [result.method for result in results if _has_stand_in(result)]:
+        notes.append(
+            f"In {_count_runs(replaced)}, other heads stood in for the fused head on clips that lack a modality. "
+            "Naive training has no such heads, so a difference to it may be due to them."
+        )
+    return notes
+
+
+def _count_runs(methods: Sequence[str]) -> str:
+    return f"{len(methods)} {'run' if len(methods) == 1 else 'runs'} ({', '.join(method_order(methods))})"
+
+
+def _has_stand_in(result: RunResult) -> bool:
+    """Whether a scored clip lacks a modality that the fused head needs, and all unimodal heads are trained."""
+    if set(branches_of(result.untrained_heads)) - {FUSED}:
+        return False
+    return any(
+        heads[name].count < heads[FUSED].count
+        for heads in result.scores.values()
+        for name in result.needed_modalities
+        if name in heads and FUSED in heads
+    )
 
 
 def divergence(run: FinishedRun) -> str:

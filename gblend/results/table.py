@@ -9,34 +9,20 @@ from dataclasses import dataclass, field
 from typing import Any, Literal
 
 from gblend.data.choose_window import Views
-from gblend.methods import method_of_row
-from gblend.methods.names import find_row
-from gblend.results.noise import LARGEST_DIFFERENCE, Spread, total_noise
+from gblend.methods import Equal, Naive
+from gblend.results.differences import Difference
+from gblend.results.noise import Spread
 from gblend.results.text_format import views_text
+from gblend.results.training_summary import TrainingSummary
 from gblend.schemas.heads import FUSED
 from gblend.schemas.run import STACK
 from gblend.scoring.head_metrics import MEAN_OF_TASKS, metric_text
 from gblend.storage.documents import to_json
 
+NAIVE, EQUAL, BEST_SINGLE = Naive().name, Equal().name, "best single"
 
-@dataclass(frozen=True, kw_only=True, slots=True)
-class Difference:
-    """Score of a method minus score of a baseline, for each seed that both were trained with."""
-
-    against: str
-    """Method that is the baseline, for example ``uni:rgb``."""
-    seeds: tuple[int, ...]
-    values: tuple[float, ...]
-    mean: float
-    sd: float | None
-    """Sample standard deviation of ``values``. None for a single seed."""
-    noise: float | None = None
-    """A smaller ``mean`` may be chance (`gblend.results.noise.paired_noise`). None for a single seed."""
-
-    @property
-    def is_clear(self) -> bool:
-        """Whether it is more than chance explains."""
-        return self.noise is not None and abs(self.mean) > self.noise
+BASELINES = (NAIVE, EQUAL, BEST_SINGLE)
+"""Every method is compared with these. ``best single`` is the best unimodal model."""
 
 
 @dataclass(frozen=True, kw_only=True, slots=True)
@@ -55,6 +41,11 @@ class MethodRow:
     """Further metrics of the primary predictor, on the table's split."""
     differences: dict[str, Difference]
     """Per baseline; without those that share no seed with this method, and without the method itself."""
+    val_difference: Difference | None
+    """To the table's ``best_on_val``, by the primary predictors. None for it, and if the method cannot be chosen."""
+    plain_score: float
+    """Mean score of the fused or only head on the table's split, or NaN."""
+    training: TrainingSummary
     branch_epochs: float
     """Training epochs of all models, with those of probes and borrowed runs, without those of refitted heads."""
     borrowed_epochs: float
@@ -87,7 +78,7 @@ class MethodRow:
 
 @dataclass(frozen=True, kw_only=True, slots=True)
 class ComparisonTable:
-    """The whole table. Its fields are keys of ``table.json``, where ``seeds_95`` has its former name ``noise_95``."""
+    """The whole table. Its fields are keys of ``table.json``."""
 
     task: str
     """Name of the task. Empty if there is only one task, or for all tasks together."""
@@ -99,16 +90,10 @@ class ComparisonTable:
     """Split of the scores that are compared: val only if no run has a score on test."""
     heads: tuple[str, ...]
     """Heads of all runs, then predictors that join heads, as far as they are primary for a run."""
-    best_single: str | None
-    """The ``uni:`` method with the highest mean on the table's split, of those that were scored on the most clips."""
-    seeds_95: float | None
-    """Differences below this may come from the choice of seeds (`gblend.results.noise.seed_noise`)."""
-    clips_95: float | None
-    """Differences below this may come from the choice of clips (`gblend.results.noise.clip_noise`)."""
-    val_noise: float | None
-    """Same as `noise`, for the validation split, on which methods are chosen."""
-    val_clips_95: float | None
-    """Same as ``clips_95``, for the validation split."""
+    controls: dict[str, str]
+    """The method that serves as each baseline: of its variants, the best on val."""
+    best_on_val: str | None
+    """Of the methods that can be recommended."""
     heldout_clips: int
     """Number of clips in V; the smallest of all runs."""
     clips: int
@@ -124,68 +109,35 @@ class ComparisonTable:
     """By split, the windows of a clip whose probabilities were averaged. Empty for features of whole clips."""
 
     @property
+    def best_single(self) -> str | None:
+        """The ``uni:`` method that is best on val."""
+        return self.controls.get(BEST_SINGLE)
+
+    @property
+    def reference(self) -> str:
+        """The baseline of the differences beside the verdict; empty if there is none."""
+        return next(iter(self.controls), "")
+
+    @property
     def repeat(self) -> str:
-        """What the runs of a method differ in."""
+        """The word for one of the runs of a method."""
         has_one_run_per_fold = all(len(row.seeds) <= self.folds for row in self.rows)
-        return "fold" if has_one_run_per_fold else "seed"
-
-    @property
-    def noise(self) -> float | None:
-        """Differences below this may be chance, by seeds and clips together. None if every method has one seed.
-
-        If the noise of the clips is unknown, this is the noise of the seeds alone.
-        """
-        return total_noise(self.seeds_95, self.clips_95)
-
-    @property
-    def comparable(self) -> list[MethodRow]:
-        """Methods with a score on val, without those that were scored on fewer clips than others."""
-        scored = [row for row in self.rows if math.isfinite(row.val_score) and math.isfinite(self.score(row))]
-        clips = {row.method: (row.fold_clips, *row.clips.values()) for row in scored}
-        most_clips = max(clips.values(), default=())
-        return [row for row in scored if clips[row.method] == most_clips]
-
-    @property
-    def networks(self) -> list[MethodRow]:
-        """Those of `comparable` that are single models, which ensembles are not."""
-        return [row for row in self.comparable if not method_of_row(row.method).is_ensemble]
-
-    @property
-    def known_val_noise(self) -> float | None:
-        """`val_noise` as far as it is known.
-
-        If neither seeds nor clips tell, it is that of the clips for an accuracy of 0.5. None without clips.
-        """
-        if self.val_noise is not None or self.val_clips_95 is not None:
-            return self.val_clips_95 if self.val_noise is None else self.val_noise
-        clips = min((row.clips["val"] for row in self.networks), default=0)
-        return min(1.96 * math.sqrt(0.5 / clips), LARGEST_DIFFERENCE) if clips else None
-
-    def plain_score(self, row: MethodRow) -> float:
-        """Return the score of a model by its fused or only head, the one predictor that every method has."""
-        fused = self.scores(row).get(FUSED)
-        # A fused head that was never trained is no prediction.
-        is_untrained = row.primary == STACK and self.joint_predictor == FUSED
-        return self.score(row) if fused is None or is_untrained else fused.mean
-
-    def val_noise_between(self, first: MethodRow, second: MethodRow) -> float | None:
-        """Return the noise between two methods on val. That of the clips is smaller if one is nearly always right."""
-        noise, clips_95 = self.known_val_noise, self.val_clips_95
-        if noise is None or clips_95 is None:
-            return noise
-        clips = {row.method: row.clips["val"] * max(row.folds, 1) for row in (first, second)}
-        variance = sum(row.val_score * (1 - row.val_score) / clips[row.method] for row in (first, second))
-        seeds_95 = math.sqrt(max(0.0, noise**2 - clips_95**2))
-        return min(noise, math.hypot(seeds_95, 1.96 * math.sqrt(variance)))
+        if has_one_run_per_fold:
+            return "fold"
+        return "run" if self.folds > 1 else "seed"
 
     @property
     def clips_text(self) -> str:
         """`clips` for a sentence."""
         return self._clips_text(self.clips, max(row.folds for row in self.rows))
 
-    def clips_text_of(self, row: MethodRow) -> str:
+    def clips_of(self, row: MethodRow) -> int:
         """Return the number of clips behind the score of a row. Others may have more clips, or more folds."""
-        return self._clips_text(row.fold_clips or row.clips[self.split], row.folds)
+        return row.fold_clips or row.clips[self.split]
+
+    def clips_text_of(self, row: MethodRow) -> str:
+        """Return `clips_of` for a sentence."""
+        return self._clips_text(self.clips_of(row), row.folds)
 
     def _clips_text(self, clips: int, folds: int) -> str:
         in_folds = f" in {'one fold' if folds == 1 else f'{folds} folds'}" if folds else ""
@@ -228,10 +180,13 @@ class ComparisonTable:
         """Keys of the tasks that the scores are about."""
         return (self.task,) if self.task else self.tasks or ("",)
 
-    def row(self, method: str) -> MethodRow | None:
+    def row(self, method: str | None) -> MethodRow | None:
         """Return the row of a method, or None."""
-        method = find_row(method, {row.method: row.val_score for row in self.rows})
         return next((row for row in self.rows if row.method == method), None)
+
+    def control(self, baseline: str) -> MethodRow | None:
+        """Return the row that serves as a baseline, or None."""
+        return self.row(self.controls.get(baseline))
 
     def scores(self, row: MethodRow) -> dict[str, Spread]:
         """Return the scores of a row on the table's split, per head."""
@@ -243,5 +198,17 @@ class ComparisonTable:
         return math.nan if score is None else score.mean
 
     def to_json(self) -> dict[str, Any]:
-        """Return JSON values for ``table.json``. Numbers that are not finite become null."""
-        return {"noise_95" if name == "seeds_95" else name: value for name, value in to_json(self).items()}
+        """Return JSON values for ``table.json``. Numbers that are not finite become null.
+
+        Released keys give one noise for the whole table. They have the largest of its differences.
+        """
+        scored = [difference for row in self.rows for difference in row.differences.values()]
+        on_val = [row.val_difference for row in self.rows if row.val_difference]
+        widths = {
+            "noise_95": [each.seeds_95 for each in scored if len(each.seeds) > 1],
+            "clips_95": [each.clips_95 for each in scored],
+            "val_noise": [each.noise for each in on_val if len(each.seeds) > 1],
+            "val_clips_95": [each.clips_95 for each in on_val],
+        }
+        largest = {key: max((each for each in of if each is not None), default=None) for key, of in widths.items()}
+        return {**to_json(self), "best_single": self.best_single, **largest}

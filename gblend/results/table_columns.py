@@ -3,16 +3,19 @@
 The terminal shows what decides between methods; pages have all columns.
 """
 
+import math
 from collections.abc import Iterable, Sequence
 from dataclasses import dataclass, replace
 from typing import Literal
 
-from gblend.results.comparison_table import BASELINES
+from gblend.results.differences import Difference
 from gblend.results.noise import Spread
 from gblend.results.predictor_scores import PredictorRow
-from gblend.results.table import ComparisonTable, Difference
+from gblend.results.table import BASELINES, ComparisonTable
 from gblend.results.text_format import PREDICTOR_NAMES, aligned, decimal, wrapped
 from gblend.results.views import ViewScores
+from gblend.schemas.heads import FUSED
+from gblend.schemas.run import STACK
 from gblend.scoring.head_metrics import ACCURACY, BALANCED_ACCURACY, metric_text
 
 Group = Literal["score", "differences", "cost", "heads", "other heads", "metrics", "repeats"]
@@ -32,14 +35,14 @@ class Cell:
 
     text: str
     """A number, for example a mean. Empty for an empty cell."""
-    sd: str = ""
-    """Standard deviation over seeds. Empty for one seed."""
+    spread: str = ""
+    """The 95 % interval of a difference, or the standard deviation of a score. May be empty."""
     is_noise: bool = False
     """Whether this is a difference that may be chance."""
 
     def __str__(self) -> str:
         """Return the cell as plain text."""
-        return f"{self.text} ± {self.sd}" if self.sd else self.text
+        return f"{self.text} {self.spread}".rstrip()
 
 
 @dataclass(frozen=True, kw_only=True, slots=True)
@@ -74,6 +77,7 @@ def comparison_columns(table: ComparisonTable, baselines: Sequence[str] = BASELI
             if any(of_baseline)
         ],
         "cost": [
+            _number_column("cost", (row.training.cost for row in rows), 2),
             _text_column("branch epochs", (f"{row.branch_epochs:g}" for row in rows)),
             _text_column("borrowed", (f"{row.borrowed_epochs:g}" if row.borrowed_epochs else "" for row in rows)),
             _text_column("seconds", (f"{row.seconds:.0f}" for row in rows)),
@@ -87,6 +91,38 @@ def comparison_columns(table: ComparisonTable, baselines: Sequence[str] = BASELI
         "metrics": [_column(metric_text(metric), (row.others.get(metric) for row in rows)) for metric in metrics],
         "repeats": [_text_column(f"{table.repeat}s", (str(len(row.seeds)) for row in rows))],
     }
+
+
+def verdict_columns(table: ComparisonTable, predictors: Sequence[PredictorRow]) -> list[Column]:
+    """Return the columns below the verdict. Clips and epochs have one only if the methods differ in them."""
+    rows = table.rows
+    joining = STACK if table.joint_predictor == FUSED else table.joint_predictor
+    joined = {row.method: row.scores[joining].mean for row in predictors if joining in row.scores}
+    columns = [
+        _number_column("train", (row.training.score for row in rows)),
+        _text_column(table.split, (decimal(row.plain_score) for row in rows)),
+        _column(f"vs {table.reference}", (row.differences.get(table.reference) for row in rows), signed=True),
+        _number_column(f"with {joining}", (joined.get(row.method, math.nan) for row in rows)),
+        _number_column("cost", (row.training.cost for row in rows), 2),
+        _text_column("runs at epoch 0", (str(row.training.runs_at_epoch_0 or "") for row in rows)),
+    ]
+    for column in (
+        _number_column("epochs", (row.training.epochs for row in rows), 0),
+        _text_column("clips", (str(table.clips_of(row)) for row in rows)),
+    ):
+        if len({cell.text for cell in column.cells} - {""}) > 1:
+            columns.append(column)
+    return [column for column in columns if column.is_filled]
+
+
+def verdict_caption(table: ComparisonTable, guess: float | None) -> str:
+    """Say what the scores of `verdict_columns` stand for."""
+    clips = table.clips_text_of(max(table.rows, key=table.clips_of))
+    guessing = "" if guess is None else f"; guessing scores {decimal(guess)}"
+    return (
+        f"Mean {table.metric_label} on {clips}, by the fused or only head{guessing}. ± is a 95 % interval. Cost is "
+        "relative to naive training."
+    )
 
 
 def predictor_columns(rows: Sequence[PredictorRow]) -> list[Column]:
@@ -117,7 +153,7 @@ def table_cells(table: ComparisonTable) -> list[list[str]]:
             else []
         ),
         *_balanced(table),
-        replace(every["cost"][0], title="cost"),
+        every["cost"][0],
         *([] if same_seeds(table) else every["repeats"]),
     ]
     shown = [column for column in shown if column.is_filled]
@@ -131,8 +167,8 @@ def table_to_text(table: ComparisonTable, *, columns: int | None = None) -> str:
     ``columns`` is the width of the terminal, at which text is wrapped. None: there is no terminal and no limit.
     """
     titles, *lines = table_cells(table)
-    note = f"Mean ± standard deviation over {table.repeat}s. " if table.min_seeds > 1 else ""
-    note += "'cost' is in branch epochs, with probes and all models that a method builds on."
+    note = f"Mean and standard deviation (SD) over {table.repeat}s. " if table.min_seeds > 1 else ""
+    note += "'cost' is relative to naive training, with probes and all models that a method builds on."
     note = " ".join(filter(None, [note, table.windows_text, *table.predictor_notes]))
     return f"{aligned(titles, lines)}\n{wrapped(note, columns)}"
 
@@ -177,11 +213,15 @@ def _column(title: str, values: Iterable[Spread | Difference | None], *, signed:
 def _cell(value: Spread | Difference | None, *, signed: bool) -> Cell:
     if value is None:
         return Cell(text="")
-    return Cell(
-        text=decimal(value.mean, signed=signed),
-        sd="" if value.sd is None else decimal(value.sd),
-        is_noise=isinstance(value, Difference) and value.noise is not None and not value.is_clear,
-    )
+    text = decimal(value.mean, signed=signed)
+    if isinstance(value, Difference):
+        interval = "" if value.noise is None else f"± {decimal(value.noise)}"
+        return Cell(text=text, spread=interval, is_noise=not value.is_clear)
+    return Cell(text=text, spread="" if value.sd is None else f"(SD {decimal(value.sd)})")
+
+
+def _number_column(title: str, values: Iterable[float], digits: int = 3) -> Column:
+    return _text_column(title, (decimal(value, digits) if math.isfinite(value) else "" for value in values))
 
 
 def _text_column(title: str, texts: Iterable[str]) -> Column:

@@ -9,6 +9,7 @@ from collections.abc import Callable, Iterable, Sequence
 
 from gblend.data.choose_window import Views
 from gblend.methods import label_of_row, method_of_row
+from gblend.results.paired_interval import Interval
 from gblend.schemas.features import STORED_MODALITIES
 from gblend.schemas.heads import FUSED
 from gblend.schemas.run import BEST_HEAD, MEAN, REFIT, STACK
@@ -117,13 +118,14 @@ def decimal(value: float | None, digits: int = 3, *, signed: bool = False) -> st
     return sign + text
 
 
-def with_sd(mean: float, sd: float | None, *, signed: bool = False) -> str:
-    """Format a mean with its standard deviation, if there is one.
+def with_interval(difference: Interval) -> str:
+    """Format a difference with its 95 % interval, if it has one.
 
-    >>> with_sd(0.5, 0.012), with_sd(0.02, None, signed=True)
-    ('0.500 ± 0.012', '+0.020')
+    >>> with_interval(Interval(mean=-0.5, noise=0.012)), with_interval(Interval(mean=0.02))
+    ('−0.500 ± 0.012', '+0.020')
     """
-    return decimal(mean, signed=signed) + ("" if sd is None else f" ± {decimal(sd)}")
+    mean = decimal(difference.mean, signed=True)
+    return mean if difference.noise is None else f"{mean} ± {decimal(difference.noise)}"
 
 
 def ogr_text(value: float) -> str:

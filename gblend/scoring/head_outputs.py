@@ -256,3 +256,22 @@ def load_outputs(path: str | os.PathLike[str], task: str = "", *, split: str | N
             for name in splits
             if split in (None, name)
         }
+
+
+def same_labels(outputs: HeadOutputs, labels: Sequence[int | list[int] | None]) -> bool:
+    """Return whether a run was scored on clips with these labels in this order.
+
+    >>> outputs = HeadOutputs(
+    ...     heads=("rgb",), log_probs=np.log([[[0.9, 0.1], [0.5, 0.5]]]), counted=np.array([[True, False]]),
+    ...     labels=np.array([1, -1]), positions=np.arange(2))
+    >>> same_labels(outputs, [1, None]), same_labels(outputs, [0, None]), same_labels(outputs, [1])
+    (True, False, False)
+    """
+    if len(labels) != len(outputs.labels) or not np.array_equal(outputs.positions, np.arange(len(labels))):
+        return False
+    if outputs.several:
+        return all(
+            of_clip is None or sorted(of_clip) == np.flatnonzero(stored).tolist()  # type: ignore[arg-type]
+            for of_clip, stored in zip(labels, outputs.labels, strict=True)
+        )
+    return outputs.labels.tolist() == [-1 if label is None else label for label in labels]

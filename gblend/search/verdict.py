@@ -1,17 +1,21 @@
 """What a search has gained, in sentences for the terminal and the report. The comparison with no search comes first."""
 
-import math
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, replace
+from operator import attrgetter
+from statistics import fmean
 
 from gblend.methods import label_of_row
-from gblend.results.comparison_table import comparison_tables, paired_difference
+from gblend.results.answers import what_narrows
+from gblend.results.comparison_table import comparison_tables
+from gblend.results.differences import Difference, Differences, scores_by
 from gblend.results.run_notes import has_diverged
-from gblend.results.table import ComparisonTable, Difference, MethodRow
-from gblend.results.text_format import decimal, seeds_text, with_sd
+from gblend.results.stored_predictions import StoredPredictions
+from gblend.results.table import ComparisonTable, MethodRow
+from gblend.results.text_format import decimal, seeds_text, with_interval
 from gblend.runs.finished_runs import read_run
 from gblend.schemas.heads import FUSED, branches_of
-from gblend.schemas.run import BEST_HEAD, MEAN, STACK, HeadScore, RunResult
+from gblend.schemas.run import BEST_HEAD, MEAN, STACK, RunResult
 from gblend.scoring.head_metrics import metric_text
 from gblend.search.final_comparison import EQUAL, PAPER_SCHEDULE, RECIPE, UNSEARCHED, WINNER, paper_label
 from gblend.search.point_text import with_point
@@ -48,10 +52,14 @@ def compare_rows(directories: Mapping[str, Sequence[str]]) -> FinalResult | None
         return None
     predictor = read_run(directories[WINNER][0]).config["predict_by"]
     runs = {row: [read_run(run, predictor) for run in of_row] for row, of_row in directories.items()}
-    results = {row: [replace(run.result, method=row) for run in of_row] for row, of_row in runs.items()}
-    tables = comparison_tables(
-        [run for row in results.values() for run in row], also_against=(UNSEARCHED, PAPER_SCHEDULE)
-    )
+    finished = [replace(run, result=replace(run.result, method=row)) for row, own in runs.items() for run in own]
+    results = [run.result for run in finished]
+    stored = StoredPredictions(finished)
+    with stored.reading() as read:
+        differences = Differences(read)
+        baselines = (UNSEARCHED, PAPER_SCHEDULE)
+        tables = comparison_tables(results, finished=finished, differences=differences, search_baselines=baselines)
+        better = better_predictors(results, differences, split=tables[0].split)
     labels = {row: row for row in runs} | {PAPER_SCHEDULE: paper_label(runs[PAPER_SCHEDULE][0].config)}
     diverged = [
         f"'{labels[row]}' has diverged in {count} of {len(of_row)} runs, which lower its mean."
@@ -64,7 +72,7 @@ def compare_rows(directories: Mapping[str, Sequence[str]]) -> FinalResult | None
         labelled_tables=tuple(_for_readers(table, labels, directories) for table in tables),
         legend=_legend(labels),
         headline=_against_no_search(tables[0], is_same=directories[WINNER] == directories.get(UNSEARCHED)),
-        facts=(*compare_with(tables[0], WINNER, others), *better_predictors(results, tables[0].split), *diverged),
+        facts=(*compare_with(tables[0], WINNER, others), *better, *diverged, *stored.notes(tables[0].split)),
     )
 
 
@@ -98,36 +106,42 @@ def compare_with(table: ComparisonTable, method: str, baselines: Mapping[str, st
     return [
         f"Against {name}: {_difference_text(difference)}."
         for baseline, name in baselines.items()
-        if row and (difference := row.differences.get(baseline)) and math.isfinite(difference.mean)
+        if row and (difference := row.differences.get(baseline))
     ]
 
 
-def better_predictors(results: Mapping[str, Sequence[RunResult]], split: str) -> list[str]:
-    """Name the best other predictor and the best head of one modality, if they clearly beat the winner's score.
+def better_predictors(results: Sequence[RunResult], differences: Differences, *, split: str) -> list[str]:
+    """Name the predictor and the unimodal head that are best on val, if they clearly beat the winner's score.
 
     Both are looked for in the winner's models. The predictors of equal weights count too, because they need no search.
     """
-    winner = {run.seed: run.primary_score(split) for run in results[WINNER]}
+    runs = {row: [_with_predictors(run) for run in results if run.method == row] for row in (WINNER, RECIPE)}
+    winner = scores_by(attrgetter("primary"), runs[WINNER], split=split)
     predictors = (STACK, MEAN, BEST_HEAD, FUSED)
-    modalities = [name for name in branches_of(results[WINNER][0].heads) if name != FUSED]
+    modalities = [name for name in branches_of(runs[WINNER][0].heads) if name != FUSED]
     sentences = []
     for row, names, subject in (
         (WINNER, predictors, "The winner is clearly better with --predict-by {}"),
         (WINNER, modalities, "The winner's head of {} alone is clearly better"),
         (RECIPE, predictors, "Without a search, --method equal --predict-by {} is clearly better than the winner"),
     ):
-        scores = {name: {run.seed: _score_of(run, name, split) for run in results.get(row, ())} for name in names}
-        gains = {name: paired_difference(each, winner, against=WINNER) for name, each in scores.items()}
-        if clear := {name: gain for name, gain in gains.items() if gain and gain.is_clear and gain.mean > 0}:
-            name, gain = max(clear.items(), key=lambda item: item[1].mean)
-            sentences.append(f"{subject.format(name)}: {with_sd(gain.mean, gain.sd, signed=True)}.")
+        name = _best_on_val(runs[row], names)
+        gain = differences.between(scores_by(lambda _, name=name: name, runs[row], split=split), winner)
+        if gain and gain.is_clear and gain.mean > 0:
+            sentences.append(f"{subject.format(name)}: {with_interval(gain)}.")
     return sentences
 
 
-def _score_of(run: RunResult, name: str, split: str) -> HeadScore | None:
-    """Return the score of a head or a predictor."""
-    predictors = {} if run.predictions is None else run.predictions.scores.get(split, {})
-    return run.scores.get(split, {}).get(name, predictors.get(name))
+def _with_predictors(run: RunResult) -> RunResult:
+    """Add the scores of the predictors to those of the heads."""
+    predictors = {} if run.predictions is None else run.predictions.scores
+    return replace(run, scores={split: predictors.get(split, {}) | heads for split, heads in run.scores.items()})
+
+
+def _best_on_val(runs: Sequence[RunResult], names: Sequence[str]) -> str:
+    """Return the best of some heads or predictors; empty if none has scores on val."""
+    scored = [name for name in names if runs and all(name in run.scores.get("val", {}) for run in runs)]
+    return max(scored, key=lambda name: fmean(run.scores["val"][name].value for run in runs), default="")
 
 
 def _against_no_search(table: ComparisonTable, *, is_same: bool) -> str:
@@ -141,19 +155,18 @@ def _against_no_search(table: ComparisonTable, *, is_same: bool) -> str:
         return f"The search found nothing better than the recipe's own schedule, which reaches {score}."
     scores = f"{score}, against {decimal(table.score(unsearched))} for the recipe's own schedule"
     difference = found.differences.get(UNSEARCHED)
-    if difference is None or not math.isfinite(difference.mean):
+    if difference is None:
         return f"The search cannot be compared with no search on the same clips: {scores}."
     outcome = "does not clearly beat" if not difference.is_clear else "beats" if difference.mean > 0 else "loses to"
-    advice = f" {WITHOUT_SCHEDULE}" if difference.mean < 0 else ""
+    advice = "" if difference.is_clear else f" {what_narrows(difference, folds=None)}"
+    if difference.mean < 0:
+        advice += f" {WITHOUT_SCHEDULE}"
     return f"The search {outcome} no search: {scores}. The difference is {_difference_text(difference)}.{advice}"
 
 
 def _difference_text(difference: Difference) -> str:
-    amount = with_sd(difference.mean, difference.sd, signed=True)
-    if difference.noise is None:
-        return f"{amount}, and one seed does not show whether this is chance"
     return (
-        f"{amount}, {'more' if difference.is_clear else 'not more'} than chance explains ({decimal(difference.noise)})"
+        f"{with_interval(difference)}, {'more than chance explains' if difference.is_clear else 'which may be chance'}"
     )
 
 

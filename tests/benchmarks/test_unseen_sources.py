@@ -29,11 +29,13 @@ def test_hits_belong_to_their_sources_and_give_the_scores_of_the_runs(tmp_path, 
     sources = np.concatenate([fold.sources for fold in folds])
     assert sorted(sources) == [file.stem for file in files]
     assert len({run.seed for fold in folds for run in fold.runs["naive"]}) == 6
-    assert sources[np.isnan(unseen_sources.hits(folds, "logmel alone")[0])].tolist() == ["lowa"]  # It has no audio.
+    of_audio = np.concatenate([run.values for run in unseen_sources.hits(folds, "logmel alone")[::2]])
+    assert sources[np.isnan(of_audio)].tolist() == ["lowa"]  # It has no audio.
     for fold in folds:
         results = [json.loads(Path(run, "result.json").read_text()) for run in fold.runs["equal"]]
         for predictor in ("fused", "stack"):
             stored = [each["predictions"]["scores"]["test"][predictor]["metrics"]["accuracy"] for each in results]
-            assert unseen_sources.hits([fold], "equal", predictor).mean(axis=1) == pytest.approx(stored)
+            runs = unseen_sources.hits([fold], "equal", predictor)
+            assert [run.values.mean() for run in runs] == pytest.approx(stored)
     assert "equal, stack" in unseen_sources.scores_text(folds)
     assert unseen_sources.loss_weights(folds, "equal")["rgb"] == pytest.approx(np.full((6, 3), 1 / 3))

@@ -84,7 +84,7 @@ def comparison(data, tmp_path_factory) -> Path:
     out = tmp_path_factory.mktemp("comparison")
     report = compare(config=CONFIG, data=data, out=str(out), seeds=(0,))
     assert report.place == f"{out}/report.html"
-    assert 'class="headline"' in (out / "report.html").read_text()
+    assert 'id="verdict"' in (out / "report.html").read_text()
     return out
 
 

@@ -60,11 +60,11 @@ def concluded(tmp_path):
 @pytest.mark.slow
 def test_terminal_report_document_and_commands_name_the_same_method(concluded, tmp_path):
     done, printed = concluded(0.5)
-    sentence = done.advice[0]
-    assert sentence.startswith("Use equal weights: 0.805 accuracy on 200 test clips (central window), clearly above")
-    assert printed.lstrip().startswith(sentence)
+    sentence = done.advice[2]
+    assert sentence == "Use equal weights: 0.805, the best on val."
+    assert printed.splitlines()[:3] == done.advice[:3]
     page = (tmp_path / "cmp" / "report.html").read_text()
-    assert page.count(sentence.partition(" on 200")[0]) == 1
+    assert page.count(sentence) == 1
     assert done.recommended.path.endswith("/runs/equal-s0")
     (train,) = re.findall(r"\S*gblend train .*", printed)
     assert shlex.split(train)[1:] == shlex.split("train small-cpu --data data --out cmp/best --method equal")

@@ -77,7 +77,7 @@ def test_a_comparison_over_folds(data, tmp_path, capsys):
     logged = capsys.readouterr().out
     assert "clips by fold: 8 10, 9 10, 10 10" in logged
     assert "clips without fold, which are left out: 1" in logged
-    assert "Mean ± standard deviation over folds" in " ".join(str(load_comparison(out)).split())
+    assert "standard deviation (SD) over folds" in " ".join(str(load_comparison(out)).split())
     table = json.loads((tmp_path / "comparison" / "table.json").read_text())
     assert (table["folds"], table["clips"]) == (3, 30)
     runs = read_runs(out)
@@ -95,7 +95,7 @@ def test_a_comparison_over_folds(data, tmp_path, capsys):
     ("options", "message"),
     [
         ({"folds": "label"}, r"no column 'label' of folds; it has fold, group; add the column"),
-        ({"folds": "fold", "seeds": (4,)}, "with a seed for each; leave --seeds out"),
+        ({"folds": "fold", "seeds": (-4,)}, "seeds must not be negative, got -4"),
     ],
 )
 def test_wrong_folds_are_named(data, tmp_path, options, message):

@@ -1,6 +1,5 @@
 """A comparison counts each scored clip once, however many seeds it has on each fold."""
 
-import math
 from dataclasses import replace
 
 import pytest
@@ -22,14 +21,11 @@ def test_further_seeds_on_a_fold_add_no_clips(fold_of_seed):
         for seed, fold in enumerate(fold_of_seed)
     ]
     table, folds = comparison_table(runs), len(set(fold_of_seed))
-    naive, equal = table.rows
+    _, equal = table.rows
     text = f"{CLIPS * folds} test clips in {'one fold' if folds == 1 else f'{folds} folds'}"
     assert table.clips_text == table.clips_text_of(equal) == text
-    assert table.repeat == ("fold" if folds == len(fold_of_seed) else "seed")
-    # All seeds agree, which leaves the noise of the difference between two binomial shares.
-    noise = pytest.approx(1.96 * math.sqrt(2 * 0.5 * 0.5 / (CLIPS * folds)))
-    assert equal.differences["naive"].noise == noise
-    assert table.val_noise_between(naive, equal) == noise
+    assert (table.repeat == "fold") == (folds == len(fold_of_seed))
+    assert equal.differences["naive"].clips == CLIPS * folds
 
 
 ACCURACIES = st.lists(st.integers(40, 60).map(lambda percent: percent / 100), min_size=1, max_size=4)
@@ -44,6 +40,15 @@ def test_one_fold_is_judged_like_the_splits_of_a_dataset(accuracies):
         for seed, accuracy in enumerate(by_seed)
     ]
     plain, on_fold = comparison_table(runs), comparison_table([replace(run, fold="place=a") for run in runs])
-    assert (on_fold.noise, on_fold.val_noise) == (plain.noise, plain.val_noise)
     assert [row.differences for row in on_fold.rows] == [row.differences for row in plain.rows]
     assert advise(on_fold, None).method == advise(plain, None).method
+
+
+def test_folds_may_share_their_seeds():
+    runs = [
+        replace(result(method, seed, {"fused": 0.3 * fold + 0.1 * seed + gain}), fold=f"place={fold}")
+        for method, gain in (("naive", 0.0), ("equal", 0.05))
+        for fold in range(3)
+        for seed in range(2)
+    ]
+    assert comparison_table(runs).rows[1].differences["naive"].values == pytest.approx([0.05] * 6)

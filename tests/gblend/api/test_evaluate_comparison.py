@@ -57,6 +57,12 @@ def test_table_and_report_compare_by_the_stored_scores(comparison):
     for row in table["rows"]:
         of_run = clips[f"{row['method'].replace(':', '-')}-s0"]
         assert row["test"][row["primary"]]["mean"] == (of_run["log_probs"].map(np.argmax) == of_run["label"]).mean()
+    equal = next(row for row in table["rows"] if row["method"] == "equal")
+    single = next(row for row in table["rows"] if row["method"] == table["best_single"])
+    lead = equal["differences"]["best single"]
+    assert lead["mean"] == pytest.approx(equal["test"]["fused"]["mean"] - single["plain_score"])
+    assert lead["noise"] is not None
+    assert lead["lacks"] != "known groups"
 
     path = comparison / "runs/equal-s0/evaluation/test-3xcentre.json"
     scores = json.loads(path.read_text())

@@ -111,12 +111,12 @@ def test_a_comparison_refuses_a_refit_and_prints_the_command_for_it(tmp_path):
     assert "--method linear+equal --blend.refit-on val" in comparison.to_text()
 
 
-def test_the_brief_text_of_a_comparison_has_one_score_for_a_method_and_ends_with_commands(tmp_path):
+def test_the_brief_text_of_a_comparison_has_one_row_for_a_method_and_ends_with_commands(tmp_path):
     data, config = write_features(tmp_path, FEATURES), CONFIG.with_settings({"min_epoch_steps": 0})
     comparison = gb.compare(data, config, methods=["equal"], seeds=[0], out=tmp_path / "c", compute=HERE)
     lines = comparison.to_text(brief=True).splitlines()
     assert lines[0] == comparison.advice[0]
-    assert sum("█" in line for line in lines) == 3  # Both methods, and guessing.
+    assert sum(line.startswith(("logistic regression  ", "equal weights  ")) for line in lines) == 2
     assert lines[-2].endswith("--in-process")
     assert lines[-1].startswith("  gblend evaluate")
 

@@ -5,7 +5,7 @@ import numpy as np
 import pytest
 
 from gblend.report.class_figure import ClassGain, ClassGains, class_figure, load_gains
-from gblend.results.advice import best_joint_method
+from gblend.results.choice import best_joint_method
 from gblend.results.comparison_table import comparison_table
 from gblend.runs.finished_runs import FinishedRun, load_predictions, read_run
 from gblend.schemas.run import OUTPUTS_FILE, PredictionScores
@@ -151,10 +151,12 @@ def test_the_joint_method_is_chosen_on_validation_clips():
 
 def test_the_recommended_joint_method_is_shown():
     """A method with a slightly higher accuracy, within noise, costs five times as much and is not shown."""
-    values = {"equal": (0.60, 0.64), "online": (0.61, 0.65)}
+    values = {"equal": (0.60, 0.64), "online": (0.64, 0.62)}
     cost = {"equal": 12.0, "online": 60.0}
     every = [
-        result(method, seed, {"fused": 0.6}, val={"fused": value}, branch_epochs=cost[method])
+        replace(
+            result(method, seed, {"fused": 0.6}, val={"fused": value}, branch_epochs=cost[method]), fold=f"f={seed}"
+        )
         for method, scores in values.items()
         for seed, value in enumerate(scores)
     ]

@@ -206,10 +206,10 @@ def test_every_method_row_has_its_hand_computed_numbers(text):
     # Columns after the method: test accuracy, differences from naive, equal and best single, branch epochs, borrowed,
     # seconds, rgb, logmel. The fused head has no column, because its score is always the primary one.
     expected = {
-        "uni:rgb": "0.410 ± 0.014|−0.050 ± 0.000|−0.190 ± 0.014|−0.090 ± 0.014|12||30|0.410 ± 0.014|",
-        "naive": "0.460 ± 0.014||−0.140 ± 0.014|−0.040 ± 0.014|12||30||",
-        "equal": "0.600 ± 0.000|+0.140 ± 0.014||+0.100 ± 0.000|12||30|0.410 ± 0.000|0.480 ± 0.000",
-        "offline": "0.560 ± 0.014|+0.100 ± 0.000|−0.040 ± 0.014|+0.060 ± 0.014|48|36|30|0.390 ± 0.000|0.470 ± 0.000",
+        "uni:rgb": "0.410 (SD 0.014)|−0.050|−0.190|−0.090|0.50|12||30|0.410 (SD 0.014)|",
+        "naive": "0.460 (SD 0.014)||−0.140|−0.040|1.00|12||30||",
+        "equal": "0.600 (SD 0.000)|+0.140||+0.100|1.00|12||30|0.410 (SD 0.000)|0.480 (SD 0.000)",
+        "offline": "0.560 (SD 0.014)|+0.100|−0.040|+0.060|3.00|48|36|30|0.390 (SD 0.000)|0.470 (SD 0.000)",
     }
     assert {method: "|".join(rows[method][1:] + rows[f"details of {method}"][1:]) for method in expected} == expected
     assert {"uni:rgb", "uni:logmel", "naive", "equal", "offline"} <= set(rows)
@@ -254,22 +254,26 @@ def test_captions_carry_the_numbers_of_these_runs(text):
     assert re.search(r"widest for fused \(\d\.\d\d nats after 12 epochs", sections["losses"])
 
 
-def test_the_page_begins_with_what_to_use_a_figure_and_the_commands_for_it(text):
+def test_the_page_begins_with_the_verdict_a_figure_and_the_commands_for_it(text):
     head = " ".join(text[: text.index('id="methods"')].split())
-    # Both seeds lead logmel by 0.1, and 200 clips explain 0.097. They lead naive by 0.15 and 0.13: 12.7 * 0.01 more.
-    sentence = (
-        "Use equal weights: 0.600 accuracy</p> <p>Scored on 200 test clips. It is clearly above the best unimodal "
-        "model (logmel, +0.100) and perhaps above naive joint training (+0.140)."
+    sentence = "Use equal weights: 0.600, the best on val."
+    assert (
+        head.index("naive scores 0.460, logmel alone 0.500")
+        < head.index("equal weights (−0.040)")
+        < head.index(sentence)
     )
     assert head.count(sentence) == 1
     assert head.index(sentence) < head.index("<svg") < head.index("gblend train small-cpu")
     assert all(f">{number}</text>" in head for number in ("0.600", "0.500", "0.460"))
-    assert "With 2 seeds, differences under 0.102 may be chance" in head
+    assert "Without the predictions of the runs, chance cannot be ruled out" in head
 
 
 def test_the_estimate_table_lists_every_head_with_g_o_ogr_and_weight(text):
     flat = " ".join(re.sub(r"<[^>]*>", " ", text[text.index('data-estimates="offline"') :]).split())
-    for row in ("rgb 0.400 ± 0.040 0.400 ± 0.030 1.0 0.100", "logmel 0.800 ± 0.040 0.200 ± 0.030 0.25 0.800"):
+    for row in (
+        "rgb 0.400 (SE 0.040) 0.400 (SE 0.030) 1.0 0.100",
+        "logmel 0.800 (SE 0.040) 0.200 (SE 0.030) 0.25 0.800",
+    ):
         assert row in flat
 
 

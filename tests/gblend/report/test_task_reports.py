@@ -12,7 +12,7 @@ from gblend.results.advice import advise
 from gblend.results.comparison import compare_runs
 from gblend.results.comparison_table import comparison_table, comparison_tables
 from gblend.results.predictor_scores import predictor_rows
-from gblend.results.table_columns import comparison_columns, table_to_text
+from gblend.results.table_columns import comparison_columns, table_to_text, verdict_caption
 from gblend.runs.finished_runs import FinishedRun, read_run
 from gblend.schemas.run import OUTPUTS_FILE, HeadScore, PredictionScores, run_result
 from gblend.scoring.head_outputs import HeadOutputs, save_outputs
@@ -77,19 +77,17 @@ def test_a_multi_label_table_has_a_column_for_each_metric():
     assert "ccuracy" not in text
 
 
-def test_for_map_only_the_noise_of_the_seeds_is_known():
+def test_the_verdict_on_map_does_not_speak_of_accuracy():
     table = comparison_table(MULTI)
-    assert table.clips_95 is None
-    assert table.noise == table.seeds_95
-    text = " ".join(advise(table, None).sentences)
-    assert "mAP on 200 test clips" in text
-    assert "may be chance (95 %); how much the choice of clips adds is unknown for mAP" in text
+    text = " ".join([*advise(table, None).sentences, verdict_caption(table, None)])
+    assert "Mean mAP" in text
     assert "ccuracy" not in text
 
 
-def test_the_headline_of_several_tasks_is_about_all_of_them_together():
-    sentence = advise(comparison_tables(RUNS)[0], None).sentence
-    assert sentence.startswith("Use equal weights: 0.350 accuracy of verb and noun together on 200 test clips")
+def test_the_verdict_on_several_tasks_is_about_all_of_them_together():
+    table = comparison_tables(RUNS)[0]
+    assert advise(table, None).answers[-1].startswith("Use equal weights: 0.350")
+    assert "accuracy of verb and noun together" in verdict_caption(table, None)
 
 
 def test_the_progress_line_names_the_metric():
@@ -135,7 +133,7 @@ def test_runs_scored_on_different_clips_have_no_difference_in_the_mean_metric():
 def test_clips_of_several_tasks_are_added_up():
     table = comparison_tables([verbs_and_events("equal", 0, 5)])[0]
     assert table.clips == 3 + 5
-    assert "8 test clips (sum over tasks)" in advise(table, None).sentence
+    assert "8 test clips (sum over tasks)" in verdict_caption(table, None)
 
 
 def test_predictor_scores_and_table_json_have_every_task():

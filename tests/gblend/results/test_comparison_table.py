@@ -5,7 +5,6 @@ import statistics
 from pathlib import Path
 
 import pytest
-import scipy.stats
 
 from gblend.results import comparison_table as tables
 from gblend.results.noise import Spread
@@ -63,7 +62,7 @@ def scored_by_stack(method: str, fused: tuple[float, ...], stack: tuple[float, .
     ]
 
 
-def test_networks_with_several_heads_are_compared_by_their_primary_predictor():
+def test_networks_with_several_heads_have_a_primary_score_and_differences_of_the_fused_head():
     runs = [
         *both_seeds("uni:rgb", {"rgb": 0.50}, {"rgb": 0.52}),
         *both_seeds("naive", {"fused": 0.40}, {"fused": 0.42}),
@@ -76,12 +75,8 @@ def test_networks_with_several_heads_are_compared_by_their_primary_predictor():
     assert row.primary == "stack"
     assert row.test["stack"].values == (0.60, 0.66)
     assert row.test["fused"].values == (0.30, 0.32)
-    assert row.differences["best single"].values == pytest.approx((0.10, 0.14))
-    assert row.differences["naive"].values == pytest.approx((0.20, 0.24))
-    # The noise is that of the primary scores: three pairs of seeds, of which two differ by 0.02 and one by 0.06.
-    pooled = math.sqrt((2 * 0.0002 + 0.0018) / 3)
-    assert table.seeds_95 == pytest.approx(scipy.stats.t.ppf(0.975, 3) * pooled, rel=1e-3)
-    assert table.to_json()["noise_95"] == table.seeds_95
+    assert row.differences["best single"].values == pytest.approx((-0.20, -0.20))
+    assert row.differences["naive"].values == pytest.approx((-0.10, -0.10))
 
 
 @pytest.mark.parametrize("untrained", [0, 1])
@@ -117,20 +112,20 @@ def test_differences_are_paired_by_seed():
     assert equal.mean == pytest.approx(0.0)
 
 
-def test_the_best_single_modality_is_the_best_that_the_table_shows():
+def test_the_best_single_modality_is_the_best_on_val():
     table = tables.comparison_table(RESULTS)
-    assert table.best_single == "uni:logmel"  # On val, rgb is better.
+    assert table.best_single == "uni:rgb"  # On test, logmel is better.
     row = table.row("naive")
     assert row is not None
-    assert row.differences["best single"].against == "uni:logmel"
-    assert row.differences["best single"].values == pytest.approx((-0.05, -0.07))
+    assert row.differences["best single"].against == "uni:rgb"
+    assert row.differences["best single"].values == pytest.approx((0.05, 0.01))
 
 
 def test_a_method_is_not_compared_with_itself():
     table = tables.comparison_table(RESULTS)
     assert {row.method: tuple(row.differences) for row in table.rows} == {
-        "uni:rgb": ("naive", "equal", "best single"),
-        "uni:logmel": ("naive", "equal"),
+        "uni:rgb": ("naive", "equal"),
+        "uni:logmel": ("naive", "equal", "best single"),
         "naive": ("equal", "best single"),
         "equal": ("naive", "best single"),
         "online": ("naive", "equal", "best single"),
@@ -154,9 +149,9 @@ def test_only_common_seeds_are_paired_whatever_the_order_of_the_runs():
 def test_one_seed_has_no_sd_and_no_seed_noise():
     table = tables.comparison_table([result("naive", 0, {"fused": 0.5})])
     assert table.rows[0].test["fused"] == Spread(values=(0.5,), mean=0.5, sd=None)
-    assert table.seeds_95 is None
+    assert table.to_json()["noise_95"] is None
     assert table.best_single is None
-    assert " ± " not in table_to_text(table).splitlines()[2]
+    assert "SD" not in table_to_text(table).splitlines()[2]
 
 
 def test_cost_is_the_mean_over_seeds():

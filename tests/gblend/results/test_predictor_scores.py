@@ -57,8 +57,8 @@ def test_there_is_no_difference_from_a_run_that_was_scored_on_other_clips():
 def test_columns_without_values_are_left_out():
     cells = {column.title: str(column.cells[0]) for column in predictor_columns(rows()[:1])}
     assert list(cells)[:4] == ["fused", "best-head", "mean", "stack"]
-    assert list(cells.values())[:4] == ["0.510 ± 0.014", "0.510 ± 0.014", "0.560 ± 0.028", "0.560 ± 0.057"]
-    assert cells["stack vs best single"] == "+0.110 ± 0.014"
+    assert list(cells.values())[:4] == ["0.510 (SD 0.014)", "0.510 (SD 0.014)", "0.560 (SD 0.028)", "0.560 (SD 0.057)"]
+    assert cells["stack vs best single"] == "+0.110 (SD 0.014)"
 
 
 def test_methods_with_one_head_have_no_row():

@@ -127,7 +127,7 @@ def test_repeated_runs_are_named_by_their_directories():
 
 def test_runs_that_all_diverged_are_not_told_to_take_more_clips():
     advice = compare_runs([diverged("rgb", "fused")]).advice
-    assert advice.sentence.startswith("No model is of any use: the losses of rgb and fused are not numbers")
+    assert advice.answers[0].startswith("No model is of any use: the losses of rgb and fused are not numbers")
     assert (advice.method, advice.explanation) == (None, "")
 
 

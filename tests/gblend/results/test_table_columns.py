@@ -12,14 +12,13 @@ def test_a_comparison_on_folds_speaks_of_folds():
     table = comparison_table([replace(run, fold=f"place={run.seed}") for run in RESULTS])
     assert not re.search(r"\bseeds?\b", " ".join([table_to_text(table), *advise(table, None).sentences]))
     assert table.clips_text.endswith(" test clips in 2 folds")
-    assert "With 2 folds, differences under" in advise(table, None).reasons[-1]
 
 
 def test_the_table_has_the_scores_on_both_splits_and_the_cost_of_every_method():
     titles, _, *lines = table_to_text(comparison_table(RESULTS)).splitlines()
     assert re.split("  +", titles) == ["method", "test accuracy", "val accuracy", "cost"]
     online = next(line for line in lines if line.startswith("online"))
-    assert re.split("  +", online)[1] == "0.540 ± 0.028"
+    assert re.split("  +", online)[1] == "0.540 (SD 0.028)"
 
 
 def test_columns_are_aligned_and_text_fits_the_terminal():
@@ -27,7 +26,7 @@ def test_columns_are_aligned_and_text_fits_the_terminal():
     rows = lines[: len(comparison_table(RESULTS).rows)]
     assert {len(line) for line in (head, rule, *rows)} == {len(head)}
     assert max(map(len, lines)) <= 60
-    assert "'cost' is in branch epochs" in " ".join(" ".join(lines).split())
+    assert "'cost' is relative to naive training" in " ".join(" ".join(lines).split())
 
 
 def test_seeds_are_counted_only_if_they_differ():

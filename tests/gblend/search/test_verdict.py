@@ -1,10 +1,9 @@
 """The final comparison of a search: its rows, and what it concludes from given scores."""
 
-import math
+import re
 from dataclasses import replace
 
 import pytest
-import scipy.stats
 
 from gblend.recipes import paper_r3d50, small_cpu
 from gblend.results.table_columns import comparison_columns, table_to_text
@@ -16,27 +15,33 @@ from gblend.search.trial_results import Trial, TrialEpoch
 from gblend.search.verdict import compare_rows, verdict
 from gblend.search.winner import select
 from gblend.storage.documents import to_json, write_json
+from tests.support.predicting_runs import write_clips, write_predictions
 from tests.support.synthetic import result, score
 
 PAPER = "online (10, 5)"
 LOW, HIGH, UNSTABLE = (0.60, 0.66, 0.63, 0.58, 0.68), (0.72, 0.77, 0.76, 0.70, 0.80), (0.1, 0.9, 0.2, 0.8, 0.5)
 
 
-def final(tmp_path, rows, *, rgb=0.0, stack=0.0):
-    """Compare runs with these scores of the fused head. Others are better by a margin. None: only the stack has 0.8."""
+def final(tmp_path, rows, *, rgb=0.0):
+    """Compare runs with these scores of the fused head. The head of rgb, and the stack, lead by a margin.
+
+    None: only the stack has 0.8.
+    """
     directories = {}
+    config = replace(small_cpu(), predict_by="fused").to_json() | {"data": write_clips(tmp_path / "data")}
     for row, values in ({"found": LOW, "unsearched": LOW, PAPER: LOW, "equal": LOW} | rows).items():
         directories[row] = [f"{tmp_path}/{row}/{seed}" for seed in range(5)]
         for seed, (directory, fused) in enumerate(zip(directories[row], values, strict=True)):
             predictions = PredictionScores(
-                scores={split: {"stack": score((fused or 0.8) + stack)} for split in ("val", "test")},
+                scores={split: {"stack": score((fused or 0.8) + rgb)} for split in ("val", "test")},
                 ranking=("rgb", "fused") if fused else ("rgb",),
-                stack_weights={"rgb": 1.0},
+                stack_weights={"rgb": 1.0, "fused": 0.0},
                 stack_clips=60,
             )
             run = result("online", seed, {"rgb": (fused or 0.8) + rgb, "fused": fused or 0.1})
             write_json(f"{directory}/result.json", to_json(replace(run, predictions=predictions)))
-            write_json(f"{directory}/config.json", replace(small_cpu(), predict_by="fused").to_json())
+            write_json(f"{directory}/config.json", config)
+            write_predictions(directory, run)
     return compare_rows(directories)
 
 
@@ -64,19 +69,17 @@ def test_a_winner_below_no_search_comes_with_the_flag_to_train_instead(tmp_path,
 
 def test_an_unstable_third_row_hides_no_difference(tmp_path):
     compared = final(tmp_path, {"found": HIGH, PAPER: UNSTABLE})
-    by_seeds = scipy.stats.ttest_rel(HIGH, LOW).confidence_interval().high - 0.12
-    noise = math.hypot(by_seeds, 1.96 * math.sqrt(2 * 0.69 * 0.31 / 200))
-    assert noise < 0.12 < compared.tables[0].noise
-    assert compared.facts[1] == f"Against equal weights: +0.120 ± 0.007, more than chance explains ({noise:.3f})."
-    assert "not more than chance" in compared.facts[0]
+    assert re.fullmatch(r"Against equal weights: \+0.120 ± 0.0\d\d, more than chance explains.", compared.facts[1])
+    assert "may be chance" in compared.facts[0]
 
 
 def test_a_clearly_better_predictor_or_modality_is_named_and_a_slightly_better_one_is_not(tmp_path):
-    assert final(tmp_path, {}, rgb=0.02, stack=0.03).facts[2:] == ()
-    assert final(tmp_path, {"recipe": LOW}, rgb=0.15, stack=0.2).facts[2:] == (
-        "The winner is clearly better with --predict-by stack: +0.200 ± 0.000.",
-        "The winner's head of rgb alone is clearly better: +0.150 ± 0.000.",
-        "Without a search, --method equal --predict-by stack is clearly better than the winner: +0.200 ± 0.000.",
+    assert final(tmp_path, {}, rgb=0.01).facts[2:] == ()
+    facts = final(tmp_path, {"recipe": LOW}, rgb=0.2).facts[2:]
+    assert tuple(fact.partition(" ± ")[0] for fact in facts) == (
+        "The winner is clearly better with --predict-by stack: +0.200",
+        "The winner's head of rgb alone is clearly better: +0.200",
+        "Without a search, --method equal --predict-by stack is clearly better than the winner: +0.200",
     )
 
 

@@ -1,0 +1,178 @@
+"""Reads the predictions of finished runs, and finds the ids and groups of their clips in the dataset."""
+
+import hashlib
+import zlib
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
+from contextlib import contextmanager
+
+import numpy as np
+
+from gblend.data.annotations import with_annotations
+from gblend.data.choose_window import CENTRAL, Views
+from gblend.data.clip_index import ClipIndex, resolve_modalities
+from gblend.data.split import open_split
+from gblend.errors import InputError, StoreError
+from gblend.process.progress import progress
+from gblend.results.differences import ClipPredictions, Scoring
+from gblend.runs.dataset_location import find_dataset
+from gblend.runs.evaluation_files import clip_scores_path, evaluation_path
+from gblend.runs.finished_runs import FinishedRun
+from gblend.runs.run_files import ANNOTATIONS_FILE
+from gblend.schemas.heads import heads_by_task
+from gblend.schemas.run import OUTPUTS_FILE, RunResult
+from gblend.scoring.block_metrics import TaskScores
+from gblend.scoring.clip_scores import read_clip_scores
+from gblend.scoring.combine_heads import MaskedLogProbs
+from gblend.scoring.head_outputs import HeadOutputs, load_outputs, same_labels
+from gblend.scoring.predictors import choice_of, combine_outputs, prediction_of_head
+from gblend.storage.dataset_files import read_dataset_info
+from gblend.storage.files import exists
+
+CLIPS_FOR_PROGRESS = 100_000
+"""Fewer predictions, over all runs, are read within seconds."""
+
+
+class StoredPredictions:
+    """The predictions of some runs with these ``windows``, by split. ``data`` is their dataset, if it has moved."""
+
+    def __init__(
+        self, runs: Sequence[FinishedRun], *, windows: Mapping[str, Views] | None = None, data: str = ""
+    ) -> None:
+        self._runs = {(run.result.method, run.result.fold, run.result.seed): run for run in runs}
+        self._windows = windows or {}
+        self._data = data
+        self._indexes: dict[tuple[object, ...], ClipIndex | None] = {}
+        self._why_no_predictions = ""
+        self.why_no_groups = ""
+        """Why the groups of some clips that were read are unknown; otherwise empty."""
+
+    @contextmanager
+    def reading(self) -> Iterator[Callable[[Scoring], ClipPredictions | None]]:
+        """Yield `read`, and show its progress."""
+        results = [run.result for run in self._runs.values()]
+        scores = [score for run in results for split in run.scores if (score := run.primary_score(split))]
+        tasks = len({"", *heads_by_task(head for run in results for head in run.heads)})
+        is_long = len(results) > 1 and sum(score.count for score in scores) > CLIPS_FOR_PROGRESS
+        total = len(scores) * tasks
+        done = set()
+        with progress("intervals", "scores", total=total, is_shown=is_long) as progress_bar:
+
+            def read(scoring: Scoring) -> ClipPredictions | None:
+                predictions = self.read(scoring)
+                done.add((scoring.method, scoring.fold, scoring.seed, scoring.split, scoring.task))
+                progress_bar.step(len(done), total, "")
+                return predictions
+
+            yield read
+
+    def read(self, scoring: Scoring) -> ClipPredictions | None:
+        """Return the predictions behind a score. None if they cannot be read, which `notes` then reports."""
+        run = self._runs[scoring.method, scoring.fold, scoring.seed]
+        try:
+            outputs, clip_ids = self._outputs(run, scoring)
+        except InputError as error:
+            self._why_no_predictions = self._why_no_predictions or str(error)
+            return None
+        index = self._index(run, scoring.split)
+        if index is not None and not _has_clips(index, outputs, clip_ids):
+            self.why_no_groups = f"the dataset of {run.name} now has other clips or labels"
+            index = None
+        groups = None
+        if index is not None:
+            clip_ids = clip_ids or list(index.clip_ids)
+            group_of = dict(zip(index.clip_ids, index.groups, strict=True))
+            groups = _codes(group_of.get(clip, clip) for clip in clip_ids)
+        elif not clip_ids:  # Runs with the same labels in the same order have the same clips.
+            labels = next(iter(outputs.values())).labels
+            checksum = zlib.crc32(labels.tobytes())
+            clip_ids = [f"{scoring.fold} {checksum} {position}" for position in range(len(labels))]
+        predicted = {key: _predict(run.result, scoring.predictor, key, task) for key, task in outputs.items()}
+        return ClipPredictions(
+            clip_ids=_codes(clip_ids),
+            groups=groups,
+            counted=np.stack([task.has_prediction for task in predicted.values()]),
+            tasks=[TaskScores(scores=task.log_probs, labels=outputs[key].labels) for key, task in predicted.items()],
+        )
+
+    def notes(self, split: str) -> list[str]:
+        """Report groups of a split that are also in train, and what was missing for the predictions read so far."""
+        notes = []
+        # Runs on folds have a note of their own on divided groups.
+        runs = [run for run in self._runs.values() if not run.result.fold and split in run.result.scores]
+        for run in {_clip_settings(run): run for run in runs}.values():
+            train = self._index(run, "train")
+            scored = self._index(run, split)
+            if train and scored and (shared := train.groups.shared_with(scored.groups)):
+                notes.append(
+                    f"{len(shared)} of the {len(set(scored.groups))} {split} groups are also in train, such as "
+                    f"{min(shared)}. Expect lower scores on new groups; `gblend compare --folds 5` keeps groups whole."
+                )
+        if self._why_no_predictions:
+            notes.append(f"Without the predictions of a run, only folds give an interval: {self._why_no_predictions}.")
+        elif self.why_no_groups:
+            notes.append(
+                f"The groups of the clips cannot be found, so intervals may be too narrow: {self.why_no_groups}."
+            )
+        return list(dict.fromkeys(notes))
+
+    def _outputs(self, run: FinishedRun, scoring: Scoring) -> tuple[dict[str, HeadOutputs], Sequence[str]]:
+        """Return the outputs by task key, and the ids of their clips, which only evaluations store."""
+        keys = [scoring.task] if scoring.task else list(heads_by_task(run.result.heads))
+        views = self._windows.get(scoring.split, CENTRAL)
+        path = f"{run.directory}/{OUTPUTS_FILE}"
+        if views != CENTRAL:
+            path = clip_scores_path(evaluation_path(run.directory, scoring.split, views))
+        if not run.directory or not exists(path):
+            raise InputError(f"{run.name} has no {path.removeprefix(f'{run.directory}/')}")
+        if views != CENTRAL:
+            stored = read_clip_scores(path)
+            return stored.labelled({key: stored.outputs[key] for key in keys}), stored.clip_ids
+        by_task = {key: load_outputs(path, key, split=scoring.split) for key in keys}
+        if not all(by_task.values()):
+            raise InputError(f"{path} has no predictions for {scoring.split}")
+        return {key: splits[scoring.split] for key, splits in by_task.items()}, ()
+
+    def _index(self, run: FinishedRun, split: str) -> ClipIndex | None:
+        key = (split, *_clip_settings(run))
+        if key not in self._indexes:
+            try:
+                self._indexes[key] = _open_clips(run, split, self._data or find_dataset(run.directory, run.config))
+            except (InputError, StoreError, OSError) as error:
+                self._indexes[key] = None
+                self.why_no_groups = self.why_no_groups or str(error)
+        return self._indexes[key]
+
+
+def _clip_settings(run: FinishedRun) -> tuple[str, ...]:
+    """Return the settings that decide the clips of a run's splits."""
+    names = ("data", ANNOTATIONS_FILE, "modalities", "missing")
+    return (run.result.fold, *(str(run.config.get(name)) for name in names))
+
+
+def _open_clips(run: FinishedRun, split: str, data: str) -> ClipIndex:
+    """Open a split as the run did, with the annotations of that time."""
+    info = read_dataset_info(data)
+    modalities = resolve_modalities(info, tuple(run.config.get("modalities") or ()))
+    info = with_annotations(data, info, run.config.get(ANNOTATIONS_FILE) or info.annotations)
+    missing = run.config.get("missing", "drop")
+    return open_split(data, info, split, modalities, missing=missing, unlabelled="allow", fold=run.result.fold).clips
+
+
+def _has_clips(index: ClipIndex, outputs: Mapping[str, HeadOutputs], clip_ids: Sequence[str]) -> bool:
+    if clip_ids:
+        return set(index.clip_ids) <= set(clip_ids)
+    return all(
+        key in index.labels and same_labels(task, index.labels[key].to_pylist()) for key, task in outputs.items()
+    )
+
+
+def _codes(names: Iterable[str]) -> np.ndarray:
+    """Return a hash of each name. An array of texts would give every one the length of the longest."""
+    digests = b"".join(hashlib.blake2b(name.encode(), digest_size=8).digest() for name in names)
+    return np.frombuffer(digests, dtype="<i8")
+
+
+def _predict(result: RunResult, predictor: str, task: str, outputs: HeadOutputs) -> MaskedLogProbs:
+    if predictor in outputs.heads or result.predictions is None:
+        return prediction_of_head(outputs, predictor)
+    return combine_outputs(predictor, outputs, choice_of(result.predictions, outputs.heads, task))

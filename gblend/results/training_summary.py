@@ -1,0 +1,104 @@
+"""How the runs of each method have trained: their cost, their epochs, and their score on training clips.
+
+Cost counts *encoder epochs*: one encoder, trained for one epoch. That depends on no machine and is known for the runs
+of every release, but a small encoder counts as much as a large one.
+"""
+
+import math
+from collections.abc import Sequence
+from dataclasses import dataclass
+from statistics import fmean
+
+from gblend.methods import Method, method_of_row
+from gblend.methods.baselines import EnsembleWithNaive
+from gblend.results.differences import plain_predictor
+from gblend.runs.finished_runs import FinishedRun
+from gblend.runs.trained_network import stored_inputs
+from gblend.schemas.heads import FUSED, branch_of, branches_of, task_key_of
+from gblend.scoring.compared_by import measured_by
+
+
+@dataclass(frozen=True, kw_only=True, slots=True)
+class TrainingSummary:
+    """Means over the runs of a method."""
+
+    cost: float
+    """Encoder epochs, with probes and the runs that it builds on, relative to naive training."""
+    epochs: float
+    """Epochs that its model may train, with those of the runs that it starts or learns from. NaN for a solver."""
+    score: float
+    """Of the fused or only head on T', at the kept epoch; for all tasks together, the mean over tasks. May be NaN."""
+    runs_at_epoch_0: int
+    """Number of runs that have returned to their fitted heads."""
+
+
+def summarize_training(
+    runs: Sequence[FinishedRun], *, naive: str | None, task: str, metric: str
+) -> dict[str, TrainingSummary]:
+    """Summarize each method. Without the row ``naive``, the unit of cost is a joint training of the fewest epochs."""
+    by_method: dict[str, list[FinishedRun]] = {}
+    for run in runs:
+        by_method.setdefault(run.result.method, []).append(run)
+    heads = {head for run in runs if not _method(run).is_ensemble for head in branches_of(run.result.heads)}
+    encoders = {name: _count_modalities(own[0]) or len(heads - {FUSED}) or 1 for name, own in by_method.items()}
+    costs = {name: fmean(_encoder_epochs(run, encoders[name]) for run in own) for name, own in by_method.items()}
+    epochs = [fmean(run.result.epochs for run in own) for own in by_method.values() if not _method(own[0]).has_solver]
+    unit = costs[naive] if naive else max(encoders.values()) * min(epochs, default=1)
+    return {
+        name: TrainingSummary(
+            cost=costs[name] / (unit or 1),
+            epochs=fmean(map(_allowed_epochs, own)),
+            score=fmean(_train_score(run, task, metric) for run in own),
+            runs_at_epoch_0=sum(run.result.kept_epoch == 0 for run in own),
+        )
+        for name, own in by_method.items()
+    }
+
+
+def _method(run: FinishedRun) -> Method:
+    """The rows of a search are not named by their methods."""
+    return method_of_row(run.config.get("method", run.result.method))
+
+
+def _count_modalities(run: FinishedRun) -> int:
+    inputs = stored_inputs(run.directory) if run.directory else None
+    return len(inputs.modalities if inputs else run.config.get("modalities") or ())
+
+
+def _encoder_epochs(run: FinishedRun, encoders: int) -> float:
+    result = run.result
+    method = _method(run)
+    # The k unimodal branches and the fused one have 2 k encoders together.
+    per_branch = 2 * encoders / (encoders + 1)
+    steps = result.epochs * method.step_time(encoders) * encoders
+    further = result.branch_epochs - result.borrowed_epochs - result.epochs * method.count_models(encoders)
+    further *= per_branch if method.estimates_weights else encoders
+    borrows_naive = isinstance(method, EnsembleWithNaive) or (method.estimates_weights and not _is_pretrained(run))
+    return steps + further + result.borrowed_epochs * (per_branch if borrows_naive else 1)
+
+
+def _is_pretrained(run: FinishedRun) -> bool:
+    """Whether the model has learned from the runs that it builds on. Probes only decide loss weights."""
+    method = _method(run)
+    if not run.result.borrowed_epochs or method.is_ensemble:
+        return False
+    return not method.estimates_weights or run.config.get("blend", {}).get("start") == "uni"
+
+
+def _allowed_epochs(run: FinishedRun) -> float:
+    """A run that stops early has had the same chance as one that does not."""
+    if _method(run).has_solver:
+        return math.nan
+    epochs = max(run.result.epochs, run.config.get("epochs", 0))
+    return float(2 * epochs if _is_pretrained(run) else epochs)
+
+
+def _train_score(run: FinishedRun, task: str, metric: str) -> float:
+    kept = [record for record in run.history if record.epoch == run.result.kept_epoch] or run.history[-1:]
+    scores = [
+        measured_by(score, metric).value
+        for record in kept
+        for head, score in record.train.items()
+        if branch_of(head) == plain_predictor(run.result) and task in ("", task_key_of(head))
+    ]
+    return fmean(scores) if scores else math.nan
