@@ -229,7 +229,7 @@ def _require_inputs(config: TrainConfig, info: DatasetInfo, data: str) -> None:
 def _folds(data: str, info: DatasetInfo, config: TrainConfig, column: str) -> tuple[str, ...]:
     """Return the folds in a column, and log how many clips they have."""
     if config.fold:
-        raise InputError("--folds trains once on every fold, with a seed for each; leave --fold out").about("fold")
+        raise InputError("--folds trains on every fold; leave --fold out").about("fold")
     folds = read_folds(data, with_annotations(data, info, config.annotations_file or info.annotations), column)
     logger.info(f"clips by {column}: {', '.join(f'{name} {count}' for name, count in folds.clips.items())}")
     if folds.left_out:

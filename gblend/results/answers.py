@@ -8,9 +8,11 @@ from gblend.results.table import BEST_SINGLE, EQUAL, NAIVE, ComparisonTable, Met
 from gblend.results.text_format import capitalize, decimal, verb_form, with_interval
 from gblend.schemas.heads import FUSED
 
-FITS, FIT_MARGIN = 0.95, 0.02
-"""A model fits its training clips from this score on. Below it, naive training underfits if the unimodal model leads
-it there by the margin."""
+FITS = 0.95
+"""A model fits its training clips from this score on."""
+
+FIT_MARGIN = 0.02
+"""Below `FITS`, naive training underfits if the unimodal model leads it by this much on the training clips."""
 
 LACKS = {
     "seeds": "One seed cannot rule out chance: train three.",

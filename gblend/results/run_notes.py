@@ -1,6 +1,6 @@
 """Notes that readers need before they trust the scores of runs, and names that set runs of one method apart.
 
-The notes are about omitted clips, heads that were never trained, missing scores, and non-finite losses.
+The notes are about omitted clips, heads that underfit or were never trained, missing scores, and non-finite losses.
 """
 
 import math
@@ -17,6 +17,7 @@ from gblend.methods import RunSpec, method_of_row, method_order
 from gblend.methods.names import name_in_row
 from gblend.methods.planning import METHOD_SETTINGS
 from gblend.results.text_format import join_words
+from gblend.results.underfitting import underfitting
 from gblend.runs.divergence import TRY_AGAIN, can_try_again
 from gblend.runs.finished_runs import FinishedRun
 from gblend.runs.run_files import ANNOTATIONS, identifying_settings
@@ -40,7 +41,7 @@ def notes_on(runs: Sequence[FinishedRun]) -> tuple[str, ...]:
     for run in runs:
         result = run.result
         title = f"{name_in_row(result.method)} seed {result.seed}"
-        own = [f"{title}: {note}" for note in (divergence(run), _untrained(run)) if note]
+        own = [f"{title}: {note}" for note in (divergence(run), _untrained(run), underfitting(run)) if note]
         names = (title, RunSpec(method=name_in_row(result.method), seed=result.seed).name)
         varying = "|".join([*(rf"\b{re.escape(name)}\b" for name in (*names, *result.heads)), r"\d+"])
         for note in (*result.notes, *_unscored(result), *own):

@@ -21,7 +21,7 @@ from gblend.schemas.features import RgbSpec
 from gblend.storage.dataset_files import read_dataset_info
 from tests.support.media import ordinary_clip
 
-pytestmark = [pytest.mark.report, pytest.mark.in_process]
+pytestmark = [pytest.mark.slow, pytest.mark.report, pytest.mark.in_process]
 
 CONFIG = TrainConfig(
     name="test",
@@ -37,7 +37,7 @@ FOLD_OF = {f"{i:02}.mp4": "" if i == 30 else str(8 + i // 2 % 3) for i in range(
 
 
 @pytest.fixture(scope="module")
-def data(tmp_path_factory, ray_session) -> str:
+def data(tmp_path_factory) -> str:
     root = tmp_path_factory.mktemp("folds")
     for i, name in enumerate(FOLD_OF):
         ordinary_clip(root / "videos" / name, seconds=0.4, hz=300 + 300 * (i % 2) + i)  # Equal videos would be copies.

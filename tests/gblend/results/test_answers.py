@@ -78,6 +78,7 @@ def test_a_costlier_method_must_lead_on_val_by_a_standard_error(compare, on_val,
     assert compare(*SINGLES, *(replace(each, seed=1) for each in SINGLES), *naive, seeds=[0]).advice[2] == answer
 
 
+@pytest.mark.guarantee("calibrated-verdict")
 def test_underfitting_gets_advice_on_the_optimization(compare):
     first = compare(*HURT, fits={"naive": 0.7}).advice[0]
     assert first.startswith("Joint training underfits, and is clearly worse")

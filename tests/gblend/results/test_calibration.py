@@ -17,6 +17,7 @@ def test_differences_between_equal_methods_are_rarely_called_clear():
     assert sum(rates.values()) / len(rates) <= MAX_FALSE_CLAIMS
 
 
+@pytest.mark.guarantee("calibrated-verdict")
 def test_a_true_gain_is_found():
     design, gain = DESIGNS[MAIN]
     # The rate is about 0.65, which is four standard errors of these trials above the limit.
