@@ -25,6 +25,7 @@ from typing import Any
 
 import torch
 
+from benchmarks.shared.intervals import Hits, gain, hits_of
 from benchmarks.shared.table import table
 from benchmarks.studies.study_runs import CPU_FILE, StudySet, Variant
 from benchmarks.studies.study_tables import spread
@@ -32,6 +33,8 @@ from gblend.config import TrainConfig
 from gblend.config.blend_config import PAPER, ROBUST
 from gblend.data.run_data import load_run_data
 from gblend.methods import RunSpec
+from gblend.results.text_format import with_interval
+from gblend.runs.finished_runs import read_run
 from gblend.runs.runner import Runner
 from gblend.schedule import super_epochs
 from gblend.schemas.heads import FUSED
@@ -119,11 +122,13 @@ def result(row: Row, seed: int, args: argparse.Namespace) -> RunResult:
     return run_result(read_json(str(run_directory(row, seed, args) / "result.json")))
 
 
-def differences(row: Row, other: Row | None, predictor: str, args: argparse.Namespace) -> list[float]:
-    """Return the differences in test accuracy from another row, for every seed."""
-    if other is None:
-        return []
-    return [a - b for a, b in zip(accuracies(row, predictor, args), accuracies(other, predictor, args), strict=True)]
+def gain_text(row: Row, other: Row | None, predictor: str, args: argparse.Namespace) -> str:
+    """Format the difference in test accuracy from another row."""
+
+    def hits(row: Row) -> list[Hits]:
+        return [hits_of(read_run(str(run_directory(row, seed, args))), predictor) for seed in range(args.seeds)]
+
+    return "" if other is None else with_interval(gain(hits(row), hits(other)))
 
 
 def share_moved(row: Row, other: Row, args: argparse.Namespace) -> float:
@@ -151,11 +156,8 @@ def format_table(args: argparse.Namespace) -> str:
                     row.name,
                     predictor,
                     spread(accuracies(row, predictor, args)),
-                    spread(
-                        differences(row, None if row.method == "equal" else by_name["equal"], predictor, args),
-                        signed=True,
-                    ),
-                    spread(differences(row, exact, predictor, args), signed=True),
+                    gain_text(row, None if row.method == "equal" else by_name["equal"], predictor, args),
+                    gain_text(row, exact, predictor, args),
                     "" if exact is None else f"{share_moved(row, exact, args):.2f}",
                     epochs_alone,
                     epochs_spread,
