@@ -130,8 +130,8 @@ def resolve_settings(
         traced = with_weight_files(traced)
     if begun:
         traced = _with_begun_work(traced, begun, compute, has_multi_label=has_multi_label)
-    if schedule is not None:
-        traced = traced.fill(former_model(schedule.settings_version, recipe=traced.config.base_recipe), Origin.SCHEDULE)
+    if schedule is not None and not (stored and stored.is_of_run):
+        traced = _with_searched_model(traced, schedule)
     traced = _with_dataset(traced, info)
     if checks_inputs:
         if not stored:  # A run as a recipe is repeated with its windows.
@@ -199,6 +199,17 @@ def _with_begun_work(
     names = [BASE_RECIPE, *filter(traced.is_open, GPU_SETTINGS if compute.gpus else ())]
     names += ["batch_size"] if isinstance(traced.config.batch_size, Auto) else []
     return traced.set({Origin.BEGUN: {name: begun[name] for name in names if name in begun}})
+
+
+def _with_searched_model(traced: TracedConfig, schedule: TrialConfig) -> TracedConfig:
+    """Fill in the model that the recipe had in the search. In Python, a choice of today's value looks like none."""
+    filled = traced.fill(former_model(schedule.settings_version, recipe=traced.config.base_recipe), Origin.SCHEDULE)
+    if changes := settings_to_repeat(traced.config, filled.config):
+        logger.warning(
+            f"note: the schedule is of an earlier release, and keeps its model: {' '.join(to_flags(changes))}; for "
+            "another one, give these flags other values, or search again"
+        )
+    return filled
 
 
 def _with_dataset(traced: TracedConfig, info: DatasetInfo) -> TracedConfig:
