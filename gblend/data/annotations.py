@@ -174,6 +174,24 @@ def _drawn_folds(data: str, file: str, label_columns: tuple[str, ...], count: in
     return tuple(map(fold_of.get, range(len(table))))
 
 
+def require_same_draw(data: str, info: DatasetInfo, fold: str, *, former_file: str) -> None:
+    """Raise `InputError` if drawn folds have changed since a run's annotations, ``former_file``."""
+    column = fold.partition("=")[0]
+    if not DRAWN_FOLDS.fullmatch(column) or former_file == info.annotations:
+        return
+
+    def folds_by_clip(info: DatasetInfo) -> dict[str, str | None]:
+        table = read_annotations(data, info)
+        return dict(zip(table["clip_id"].to_pylist(), fold_texts(table, column, info, data=data), strict=True))
+
+    has_former = exists(f"{data.rstrip('/')}/{former_file}")
+    if not has_former or folds_by_clip(with_annotations(data, info, former_file)) != folds_by_clip(info):
+        raise InputError(
+            f"the clips or labels of {data} have changed since the run's fold {fold} was drawn, so it would now have "
+            "training clips; repeat `gblend compare --folds` with another --out, best with a column of folds"
+        )
+
+
 def fold_texts(annotations: pa.Table, column: str, info: DatasetInfo, *, data: str) -> Sequence[str | None]:
     """Return the fold of every clip as text; None if it has none."""
     names = [*own_columns(annotations, info.tasks).column_names, "group"]

@@ -14,7 +14,7 @@ import torch
 
 from gblend.config import TrainConfig
 from gblend.config.settings import with_settings
-from gblend.data.annotations import fold_of_run
+from gblend.data.annotations import fold_of_run, require_same_draw
 from gblend.data.clip_index import resolve_modalities
 from gblend.data.inputs import window_spec
 from gblend.data.run_dataset_info import RunDatasetInfo
@@ -77,7 +77,10 @@ class TrainedNetwork:
 
     def fold_on(self, data: str, info: DatasetInfo) -> str:
         """Return the fold that decides the splits of a dataset for this run; empty if none does."""
-        return fold_of_run(data, info, self.result.fold, self.heldout_ids) if self.result.fold else ""
+        fold = fold_of_run(data, info, self.result.fold, self.heldout_ids) if self.result.fold else ""
+        if fold and (file := read_json(f"{self.directory}/{CONFIG_FILE}").get("annotations_file")):
+            require_same_draw(data, info, fold, former_file=file)
+        return fold
 
     @property
     def spec(self) -> FeatureSpec:

@@ -40,6 +40,16 @@ def test_further_seeds_keep_the_runs_of_the_first(data, tmp_path):
     )
 
 
+def test_a_run_is_not_scored_on_folds_that_corrected_labels_have_changed(tmp_path):
+    features = {"look": np.random.default_rng(0).normal(size=(60, 2))}
+    options = {"splits": ["train"] * 60, "out": tmp_path / "data"}
+    data = gb.Dataset.from_arrays(features, np.arange(60) % 2, **options)
+    run = gb.fit(data, CONFIG.with_settings({"fold": "3-fold=0"}), method="uni:look", out=tmp_path / "run")
+    gb.Dataset.from_arrays(features, np.arange(60) // 30, **options)
+    with pytest.raises(gb.InputError, match="since the run's fold 3-fold=0 was drawn"):
+        run.evaluate(views=1)
+
+
 def test_without_folds_the_groups_in_train_are_counted(data, tmp_path):
     comparison = gb.compare(data, CONFIG, methods=["linear"], seeds=[0], out=tmp_path)
     assert "12 of the 12 test groups are also in train" in comparison.to_text(brief=True)
