@@ -49,12 +49,13 @@ def joint_training_answer(table: ComparisonTable) -> str:
         f"{naive.method} scores {decimal(difference.baseline_score + difference.mean)}, {label_of_row(single.method)} "
         f"{decimal(difference.baseline_score)} ({with_interval(difference)}{_limits(table, naive, single, difference)})"
     )
-    is_clear = difference.is_clear and not _leads_with_more_epochs(naive, single, difference)
+    is_clear = difference.is_clear and not _leads_with_more_epochs(table, naive, single, difference)
     fits = f"{decimal(naive.training.score)} against {decimal(single.training.score)}"
-    if difference.mean < 0 and naive.training.score < min(FITS, single.training.score - FIT_MARGIN):
+    if naive.training.score < min(FITS, single.training.score - FIT_MARGIN):
+        outcome = f"{'is clearly' if is_clear else 'may be'} {'worse' if difference.mean <= 0 else 'better even so'}"
         return (
-            f"Joint training underfits, and {'is clearly' if is_clear else 'may be'} worse: {scores}, and {fits} on "
-            "their training clips. Before loss weights, try another `--optim.learning-rate` or more `--epochs`."
+            f"Joint training underfits, and {outcome}: {scores}, and {fits} on their training clips. Before loss "
+            "weights, try another `--optim.learning-rate` or more `--epochs`."
         )
     if not is_clear:
         return f"{unknown}: {scores}. {_next_step(table, difference)}"
@@ -83,7 +84,7 @@ def remedy_answer(table: ComparisonTable, *, after: str) -> str:
             continue
         label = control.method if name == NAIVE else label_of_row(control.method)
         against = f"{label} ({with_interval(difference)}{_limits(table, remedy, control, difference)})"
-        if difference.is_clear and not _leads_with_more_epochs(remedy, control, difference):
+        if difference.is_clear and not _leads_with_more_epochs(table, remedy, control, difference):
             verbs = ("beats", "beat") if difference.mean > 0 else ("loses to", "lose to")
             clear.append(f"clearly {verb_form(remedy.method, *verbs)} {against}")
         else:
@@ -125,8 +126,12 @@ def _precedence(row: MethodRow) -> tuple[bool, bool, bool, float]:
     return bool(row.differences), is_blending, base_name(row.method) != EQUAL, row.val_score
 
 
-def _leads_with_more_epochs(row: MethodRow, control: MethodRow, difference: Difference) -> bool:
-    return difference.mean * (row.training.epochs - control.training.epochs) > 0
+def _leads_with_more_epochs(table: ComparisonTable, row: MethodRow, control: MethodRow, difference: Difference) -> bool:
+    """Whether the leading method had more epochs than every variant of the other one, among which val has chosen."""
+    leading = row if difference.mean > 0 else control
+    other = control if difference.mean > 0 else row
+    epochs = [each.training.epochs for each in table.rows if base_name(each.method) == base_name(other.method)]
+    return difference.mean != 0 and leading.training.epochs > max(epochs)
 
 
 def _limits(table: ComparisonTable, row: MethodRow, control: MethodRow, difference: Difference) -> str:
@@ -134,7 +139,7 @@ def _limits(table: ComparisonTable, row: MethodRow, control: MethodRow, differen
     text = ""
     if difference.clips < max(table.clips_of(row), table.clips_of(control)):
         text += f" on the {difference.clips} clips that both have"
-    if _leads_with_more_epochs(row, control, difference):
+    if _leads_with_more_epochs(table, row, control, difference):
         text += f", with {row.training.epochs:g} against {control.training.epochs:g} epochs"
     return text
 

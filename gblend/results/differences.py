@@ -162,7 +162,8 @@ class Differences:
 
     def _common_clips(self, scorings: Sequence[Scoring]) -> _CommonClips | None:
         clips = {each: of_run for each in scorings if (of_run := self._clips_of(each)) is not None}
-        return _intersect(clips) if clips.keys() == set(scorings) else None
+        has_like_ids = len({of_run.groups is None for of_run in clips.values()}) == 1  # Ids come with the groups.
+        return _intersect(clips) if has_like_ids and clips.keys() == set(scorings) else None
 
     def _clips_of(self, scoring: Scoring) -> ClipPredictions | None:
         """Return the clips without their class scores. The first call also scores them, while these are in memory."""

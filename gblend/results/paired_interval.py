@@ -22,7 +22,7 @@ MIN_GROUPS = 5
 """With fewer groups, the t interval relies on normal group effects, which so few cannot show."""
 
 UNSEEN_CLIPS = 3
-"""Models that agree on all n clips of a split may still differ on 3 in n new ones (the rule of three)."""
+"""Models that agree on all n clips may still differ on 3 in n new ones (the rule of three)."""
 
 ROUNDING = 1e-9
 """Scores that differ by less are equal."""
@@ -38,11 +38,19 @@ class Pair:
     """The group of each clip."""
     difference: Callable[[np.ndarray], np.ndarray]
     """Maps the block of each clip to the difference in the metric: on all clips, and then without each block."""
+    has_clips: bool = True
+    """False if one entry of ``groups`` stands for all clips."""
 
     @classmethod
     def of_scores(cls, difference: float, *, seed: int, fold: str) -> "Pair":
         """Return a pair without predictions. Its clips count as one group, so only several folds give an interval."""
-        return cls(seed=seed, fold=fold, groups=np.array([fold]), difference=lambda _: np.array([difference, math.nan]))
+        return cls(
+            seed=seed,
+            fold=fold,
+            groups=np.array([fold]),
+            difference=lambda _: np.array([difference, math.nan]),
+            has_clips=False,
+        )
 
 
 @dataclass(frozen=True, kw_only=True, slots=True)
@@ -81,11 +89,11 @@ def paired_interval(pairs: Sequence[Pair]) -> Interval:
     if len(folds) == 1:
         values = by_fold[0]
         freedom = _degrees_of_freedom(blocks[pairs[0].fold])
-        least = min(UNSEEN_CLIPS / len(pairs[0].groups), 1.0)
     else:
         values = _without_each_fold([of_fold[0] for of_fold in by_fold])
         freedom = len(folds) - 1
-        least = 0.0
+    clips = sum(len(of_fold[0].groups) for of_fold in folds.values())
+    least = min(UNSEEN_CLIPS / clips, 1.0) if all(pair.has_clips for pair in pairs) else 0.0
     seeds = len({pair.seed for pair in pairs})
     interval = _jackknife(values, freedom=freedom, least=least, shares_seeds=seeds == values.shape[1])
     groups = len(np.unique(np.concatenate([of_fold[0].groups for of_fold in folds.values()])))

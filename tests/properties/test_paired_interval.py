@@ -56,6 +56,9 @@ def test_a_fold_counts_once_with_any_number_of_own_seeds(seed, seeds_by_fold):
 def test_agreement_on_all_clips_leaves_the_exact_binomial_bound(clips):
     bound = scipy.stats.binomtest(0, clips, alternative="less").proportion_ci().high
     assert bound <= paired_interval(on_one_split(np.zeros((3, clips)), np.arange(clips))).noise <= 1.3 * bound
+    agree = partial(block_mean, np.zeros(clips // 2))
+    on_folds = [Pair(seed=at, fold=str(at), groups=np.arange(at, clips, 2), difference=agree) for at in range(2)]
+    assert bound <= paired_interval(on_folds).noise <= 1.3 * bound
 
 
 def reference(task, metric, clips):

@@ -1,7 +1,8 @@
 """With other test clips, the recommendation, the kept epochs, the predictors and the winner of a search stay the same.
 
 In a cross-validation, the test clips of one fold train the others. So real runs have one fold at a time, and
-comparisons of several folds have simulated predictions.
+comparisons of several folds have simulated predictions. Test can do one thing: if val shows no model above guessing,
+and test shows none either, the choice is withheld.
 """
 
 import numpy as np

@@ -129,6 +129,21 @@ def test_a_lead_with_more_epochs_is_not_claimed(compare, longer):
     assert comparison.table["cost"][-1].as_py() == 2.0
 
 
+def test_it_is_if_the_control_was_also_tried_with_as_many_epochs(compare):
+    longer = {"epochs": 24, "branch_epochs": 24.0}
+    comparison = compare(*HURT, run("naive(epochs=24)", 0.5, **longer), run("equal(epochs=24)", 0.9, **longer))
+    assert re.search(r"clearly beats? naive \(\+0.300", comparison.advice[1])
+
+
+def test_underfitting_is_named_even_if_naive_training_does_not_lose(compare):
+    assert compare(*SINGLES, run("naive", 0.805), fits={"naive": 0.8}).advice[0].startswith("Joint training underfits")
+
+
+def test_runs_meet_if_only_some_of_them_find_their_dataset(compare, tmp_path):
+    compare(*SINGLES, data=str(tmp_path / "gone"))
+    assert "naive scores 0.600, audio alone 0.800" in compare(run("naive", 0.6)).advice[0]
+
+
 def test_stack_is_recommended_but_earns_no_lead_over_naive_training(compare):
     stack = PredictionScores(
         scores={split: {"stack": score(0.9)} for split in ("val", "test")},
