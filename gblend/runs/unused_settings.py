@@ -147,7 +147,13 @@ def _of_encoders(config: TrainConfig, read: set[str], facts: RunFacts) -> Unused
 def _of_fusion(method: Method, config: TrainConfig) -> Unused:
     model = config.model
     if method.is_unimodal or method.is_ensemble:
-        names = ["model.fusion", *(f"model.fused_{name}" for name in ("layers", "hidden", "projection", "dropout"))]
+        names = [
+            "model.fusion",
+            "model.fused_layers",
+            "model.fused_hidden",
+            "model.fused_projection",
+            "model.fused_dropout",
+        ]
         yield [*names, *(name for own in FUSION_SETTINGS.values() for name in own)], "without a fused head"
     if not model.fused_layers and model.fusion not in ("lmf", "tokens"):
         yield ["model.fused_projection"], "in a linear head; add --model.fused-layers 2"

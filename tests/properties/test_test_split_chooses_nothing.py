@@ -20,7 +20,7 @@ from gblend.search.winner import read_about
 from tests.support.cases import SEEDS, case_seed, examples
 from tests.support.local_search import train_trials_here
 
-pytestmark = pytest.mark.in_process
+pytestmark = [pytest.mark.in_process, pytest.mark.slow]
 
 METHODS = ("uni:rgb", "uni:logmel", "naive", "naive(learning_rate=0.1)", "equal", "online")
 CONFIG = gb.recipes.features().with_settings(
@@ -92,7 +92,6 @@ def test_the_epochs_the_predictors_and_the_recommendation_of_trained_runs(twins,
     assert scores[0] != scores[1]
 
 
-@pytest.mark.slow
 def test_the_winner_of_a_search(twins, tmp_path, monkeypatch):
     train_trials_here(monkeypatch)
     monkeypatch.setattr("gblend.api.search_conclusion.write_search_report", lambda *_, **__: "")

@@ -53,7 +53,7 @@ def test_flags_and_a_custom_recipe_get_one_line_for_each_reason(data, warnings):
 
 
 def test_one_run_that_uses_a_setting_is_enough_even_if_another_only_builds_on_it(media, warnings):
-    model = {"audio_width": 4, "fused_layers": 1}
+    model = {"audio_width": 4, "fused_layers": 3}
     config = small_cpu().with_settings({"modalities": ["rgb", "logmel"], "input.scale_px": 24, "input.crop_px": 16})
     config = config.with_settings({"model": model, "blend.holdout_share": 0.34})
     audio = "--model.audio-width has no effect without the built-in encoder of logmel"
