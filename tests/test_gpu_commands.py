@@ -56,7 +56,7 @@ def test_the_workers_of_a_node_fit_its_cores(command, modalities, cores, monkeyp
     assert 3 <= compute.loader_processes < compute.cpus_per_worker <= cores / GPUS_PER_NODE
 
 
-@pytest.mark.slow
+@pytest.mark.release
 @pytest.mark.parametrize(("command", "modalities", "cores"), COMMANDS)
 def test_a_worker_fits_the_memory_of_its_gpu(command, modalities, cores, monkeypatch, capsys, lines):
     (taken,) = assert_taken([command], monkeypatch, capsys)

@@ -15,7 +15,7 @@ PAGE = ROOT / "docs" / "other-tools.md"
 SPEC = FeatureSpec(rgb=RgbSpec(fps=10.0, short_side_px=40))
 
 
-@pytest.mark.slow
+@pytest.mark.release
 @pytest.mark.filterwarnings("ignore")  # Lightning's advice on workers and loggers
 def test_the_page_runs_as_it_is_printed(tmp_path, monkeypatch, capsys):
     monkeypatch.chdir(tmp_path)

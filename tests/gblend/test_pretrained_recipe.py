@@ -98,6 +98,7 @@ def tracked(root, encoders):
     return root / "tracked"
 
 
+@pytest.mark.release
 def test_the_onnx_file_takes_any_batch_of_waveforms(tracked, tmp_path):
     assert main(shlex.split(f"export onnx --run {tracked} --out {tmp_path}/model.onnx")) == 0
     session, rng = onnxruntime.InferenceSession(tmp_path / "model.onnx"), np.random.default_rng(0)

@@ -321,6 +321,7 @@ def test_the_advised_number_of_frames_replaces_the_embeddings_but_not_those_of_t
     assert "has a modality 'visual' that was made" in capsys.readouterr().err
 
 
+@pytest.mark.release
 @pytest.mark.usefixtures("short_epochs")
 def test_a_video_of_hours_is_read_in_parts_and_predicted(caplog):
     write_tree(".mkv")

@@ -193,6 +193,7 @@ def test_a_column_of_sites_is_proposed_as_the_groups():
     assert "call 'site' 'group'" in " ".join(gblend.Manifest.from_table(rows, videos=".").report.notes)
 
 
+@pytest.mark.release
 def test_added_and_replaced_videos_are_embedded(caplog):
     write_tree(".mkv")
     gblend.auto("my clips", out="made", compare=False)
@@ -207,6 +208,7 @@ def test_added_and_replaced_videos_are_embedded(caplog):
     assert "has lost the modalities that you added (mine)" in caplog.text
 
 
+@pytest.mark.release
 def test_the_preset_accurate_scores_muted_videos_as_it_predicts_them(tmp_path, monkeypatch):
     folders = {
         "visual": write_siglip(tmp_path / "siglip"),

@@ -72,6 +72,7 @@ def test_other_layers_can_be_exported(changes, data, tmp_path):
     assert_predictions_of_the_module(export_network(run, tmp_path / "network.onnx"), run, data)
 
 
+@pytest.mark.release
 def test_a_network_of_tokens_with_several_tasks_and_an_own_modality_can_be_exported(tmp_path, capsys):
     data = write_noisy(tmp_path / "data", tasks=(ACTION, EVENT))
     poses = {f"{split}{i}": tensor_of(f"{split}{i}") for split in ("train", "val", "test") for i in range(24) if i != 3}

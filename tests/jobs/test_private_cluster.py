@@ -75,7 +75,7 @@ def test_a_private_cluster_listens_on_loopback_and_refuses_clients_without_its_t
     assert not (tmp_path / ".ray").exists()
 
 
-@pytest.mark.slow
+@pytest.mark.release
 def test_every_private_cluster_has_a_new_token_and_that_of_the_user_holds_afterwards(tmp_path):
     with start_job(tmp_path, 2, RAY_AUTH_MODE="token", RAY_AUTH_TOKEN=USERS_TOKEN) as job:
         first = json.loads(job.stdout.readline())

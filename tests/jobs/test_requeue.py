@@ -154,7 +154,7 @@ def test_other_videos_at_the_same_path_give_a_warning(project, lines):
     assert any(f"{run} began with other contents of rgb" in line for line in lines)
 
 
-@pytest.mark.slow
+@pytest.mark.release
 def test_without_proc_videos_become_a_dataset_a_run_and_predictions(tmp_path):
     write_videos(tmp_path / "videos")
     script = (

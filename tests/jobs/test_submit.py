@@ -91,7 +91,7 @@ def test_a_relative_output_of_a_submitted_job_is_refused(job_server, preprocesse
     assert "is in Ray's temporary copy of the working directory" in ended.stdout
 
 
-@pytest.mark.slow
+@pytest.mark.release
 def test_a_job_does_not_wait_for_the_cpu_that_its_entrypoint_holds(job_server, preprocessed, root):
     line = f"-m gblend train demo --data {root}/data --out {root}/run --modalities logmel --workers 2"
     ended = job_server.as_typed("--entrypoint-num-cpus=1", "--working-dir=.", "--", sys.executable, *line.split())

@@ -35,7 +35,7 @@ def test_a_child_finds_this_gblend_and_the_module_beside_a_decoy(decoy, tmp_path
     assert os.path.samefile(found.strip(), gb.__file__)
 
 
-@pytest.mark.slow
+@pytest.mark.release
 def test_decoders_loaders_and_workers_with_and_without_ray_ignore_a_decoy(tmp_path):
     def gblend(command, *flags):
         program = Path(sys.executable).with_name("gblend")

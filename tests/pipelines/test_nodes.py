@@ -43,7 +43,10 @@ def embedded(undisturbed):
     return describe_job(command, alone, folder=undisturbed.folder, extends=data)
 
 
-@pytest.mark.parametrize(("job", "strikes"), [("undisturbed", DRIVER + CLUSTER), ("embedded", CLUSTER)])
+@pytest.mark.parametrize(
+    ("job", "strikes"),
+    [("undisturbed", DRIVER + CLUSTER), pytest.param("embedded", CLUSTER, marks=pytest.mark.release)],
+)
 def test_a_job_that_loses_its_driver_a_worker_and_a_node_gives_the_bytes_of_one_machine(job, strikes, nodes, request):
     """Both work on a cluster with `gblend.pipelines.ray_rows`, so that only one of them loses its driver, too.
 

@@ -58,6 +58,7 @@ def preprocess(tmp_path_factory):
     return run
 
 
+@pytest.mark.release
 def test_all_cpu_machines_are_asked_for_at_once_and_no_gpu_machine(cluster, preprocess):
     """`tests.pipelines.test_nodes` compares the files with those of one machine."""
     _, log = preprocess("cluster", cluster)
@@ -69,6 +70,7 @@ def test_all_cpu_machines_are_asked_for_at_once_and_no_gpu_machine(cluster, prep
     assert " on 2 CPU cores and " in log
 
 
+@pytest.mark.release
 def test_gpu_machines_add_the_flow_of_a_network_to_the_shards_of_cpu_machines(cluster, preprocess):
     before = len(cluster.added())
     written, log = preprocess("cluster-raft", cluster, *preprocess.raft)

@@ -32,6 +32,7 @@ def warnings_of(result):
     return {each.kind: each.text for each in result.scores[0].warnings}
 
 
+@pytest.mark.release
 def test_direction_the_edge_of_a_tall_frame_and_a_short_event_are_learned(rng):
     """Each pair of classes needs one of them. Four frames of a long clip would be those near 2, 6, 10 and 14 s."""
     for name, path in clips(["up", "down", "top-red", "top-blue", "brief-red", "brief-blue"], train=6, test=2):

@@ -53,7 +53,7 @@ compare small-cpu --data data --out comparison --seeds 0 {shlex.join(to_flags(SE
 """
 
 
-@pytest.mark.slow
+@pytest.mark.release
 @pytest.mark.report
 def test_a_notebook_writes_the_same_files_as_the_commands(tone_videos, tmp_path, monkeypatch):
     nbclient, nbformat = pytest.importorskip("nbclient"), pytest.importorskip("nbformat")

@@ -75,7 +75,7 @@ def former_transformers(tmp_path_factory):
     return folder
 
 
-@pytest.mark.slow
+@pytest.mark.release
 def test_frozen_and_fine_tuned_models_predict_the_same_with_another_version(former_transformers, tmp_path):
     new, old = tmp_path / "new", tmp_path / "old"
     other_transformers.train(new)

@@ -81,6 +81,7 @@ def test_models_of_torchvision_get_the_frames_of_their_published_scores(name):
     assert f"`clip_len={usual_frames(f'torchvision:{name}')}`" in documented
 
 
+@pytest.mark.release
 def test_xclip_with_its_weights():
     name = "microsoft/xclip-base-patch32"
     try:

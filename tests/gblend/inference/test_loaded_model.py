@@ -54,7 +54,7 @@ def test_a_run_loads_its_encoder_and_starts_a_decoder_once_and_frees_them(photos
     assert decoders() <= before
 
 
-@pytest.mark.slow
+@pytest.mark.release
 def test_a_thousand_calls_from_four_threads_equal_single_calls_and_use_no_more_than_the_first_hundred(tmp_path):
     run = photo_model(tmp_path, f"transformers:{write_dinov2(tmp_path / 'dinov2')}", layers=[1, 2])
     uploads, me, before = [file.read_bytes() for file in (tmp_path / "media").glob("*/*")], psutil.Process(), decoders()

@@ -65,7 +65,7 @@ def test_each_learns_in_a_comparison_and_has_the_same_bits_after_a_kill(data, tm
     assert all(type(method).__name__ in first_figure for method in KILLED)
 
 
-@pytest.mark.slow
+@pytest.mark.release
 def test_two_workers_give_the_same_parameters(data, alone, tmp_path):
     command = [sys.executable, "-m", "tests.support.example_methods"]
     workers = [subprocess.Popen([*command, str(rank), data, tmp_path], cwd=ROOT) for rank in range(2)]

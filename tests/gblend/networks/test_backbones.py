@@ -181,6 +181,7 @@ def test_frozen_layers_keep_their_statistics_and_have_no_dropout():
     assert not any(part.training for part in encoder.network.stem)
 
 
+@pytest.mark.release
 def test_a_compiled_network_of_videos_takes_any_number_of_frames():
     backbone = load_backbone("torchvision:r3d_18", architecture={})
     encoder = PretrainedEncoder(backbone, name="r3d_18", in_channels=3).eval()

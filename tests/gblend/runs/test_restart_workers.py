@@ -25,7 +25,7 @@ from gblend.training.train_state import State
 from tests.support.interrupted_runs import ON_WORKER_0, assert_same_run, stop_before, stop_repeatedly
 from tests.support.tiny import tiny_config, tiny_data
 
-pytestmark = pytest.mark.slow
+pytestmark = pytest.mark.release
 
 WORLD = 3
 

@@ -143,6 +143,7 @@ def test_downloads_take_renewed_keys(work, proxy, tmp_path):
     assert shards(tmp_path / "data") == shards(work / "data")
 
 
+@pytest.mark.release
 def test_a_search_takes_renewed_keys_and_stores_no_signature(work, proxy, publish):
     publish("start.pt", (work / "run/checkpoint.pt").read_bytes())
     renew_keys(proxy, at="/state/")

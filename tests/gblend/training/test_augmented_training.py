@@ -209,6 +209,7 @@ def test_stops_within_epochs_change_nothing(data, whole, tmp_path):
     assert_same_parameters(Path(fit()), whole)
 
 
+@pytest.mark.release
 @pytest.mark.parametrize("compute", [{"loader_processes": 2}, {"ingest": "ray"}])
 def test_other_processes_make_the_same_batches(compute, data, whole, tmp_path, ray_session):
     gb.fit(data, PLAIN.with_settings(AUGMENTED), method="online", out=tmp_path, compute=gb.ComputeConfig(**compute))

@@ -135,7 +135,7 @@ def test_too_few_gpus_are_one_line(job, data, gpus, tmp_path, capsys):
     assert "--gpus 8 needs 8 GPUs, and PyTorch finds 1 on this machine; use --gpus 1" in capsys.readouterr().err
 
 
-@pytest.mark.slow
+@pytest.mark.release
 def test_an_autoscaler_adds_the_first_gpu_node_whose_device_is_then_read(data, tmp_path):
     """The simulated node has a GPU only for Ray, so this ends with the message for a missing driver."""
     if torch.cuda.is_available():
