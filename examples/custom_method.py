@@ -32,7 +32,8 @@ class DynamicWeightAverage(gb.Method):
         equal = super_epoch.equal_weights
         if super_epoch.start_epoch < 2:
             return equal
-        *_, before, last = super_epoch.history
-        ratios = torch.tensor([last.train[head].loss_nats / before.train[head].loss_nats for head in equal])
+        losses = torch.tensor([[epoch.train[head].loss_nats for head in equal] for epoch in super_epoch.history[-2:]])
+        before, last = losses.clamp(min=1e-6)  # The loss of a head that fits its clips may round to 0.
+        ratios = last / before
         weights = sum(equal.values()) * torch.softmax(ratios.nan_to_num(1.0) / self.temperature, dim=0)
         return dict(zip(equal, weights.tolist(), strict=True))
