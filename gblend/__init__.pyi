@@ -25,7 +25,7 @@ from .data.run_data import RunData, load_run_data
 from .data.torch_dataset import ClipDataset
 from .embedding.extractor import Extractor
 from .errors import ClusterError, GblendError, InputError, JobError, StoreError
-from .inference.clip_classifier import ClipClassifier, load_network
+from .inference.export.clip_classifier import ClipClassifier, load_network
 from .inference.prediction import Prediction
 from .methods import Method, RunSpec, SuperEpoch
 from .networks.model import BlendModel, make_model

@@ -106,7 +106,7 @@ def demo_on_ray(root: Path, *, seed: int) -> Result:
     # Not at the top, because they import PyTorch, which `--help` must not wait for.
     from gblend.demo import ray_jobs
     from gblend.demo.ray_head import SUBMIT, start_head
-    from gblend.inference.prediction_directory import read_parts
+    from gblend.inference.parquet.directory import read_parts
 
     plans, commands = ray_jobs.plan_game(root / "videos", seed=seed), ray_jobs.job_commands(root)
     steps = 3 + len(commands)

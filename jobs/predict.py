@@ -101,7 +101,7 @@ def predict(
     """
     # Not at the top, so that `--help` responds at once.
     from gblend.detection.event_writer import EventWriter, event_format
-    from gblend.inference.sources import find_sources, is_folder, require_used_rate
+    from gblend.inference.inputs.sources import find_sources, is_folder, require_used_rate
     from gblend.jobs.predict_output import print_events, print_predictions
 
     if not run and files:

@@ -9,8 +9,8 @@ from gblend.detection.event_detection import Detection
 from gblend.detection.event_files import format_events
 from gblend.detection.event_writer import EventWriter, events_text
 from gblend.errors import JobError
+from gblend.inference.formats import line_text, prediction_rows
 from gblend.inference.prediction import Prediction
-from gblend.inference.prediction_files import line_text, prediction_rows
 from gblend.jobs.terminal import Result, asks_for_document, echo, echo_stderr
 from gblend.pipelines.annotations.csv_cells import format_csv
 from gblend.schemas.task import Event

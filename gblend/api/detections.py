@@ -8,7 +8,7 @@ import pyarrow as pa
 from gblend.api.tabular import TabularList
 from gblend.detection.event_detection import Detection
 from gblend.detection.event_writer import EventWriter
-from gblend.inference.prediction_files import NUMBER, TEXT
+from gblend.inference.formats import NUMBER, TEXT
 from gblend.pipelines.annotations.events.videos import LABEL_STUDIO_RATE
 from gblend.storage.paths import PathLike
 

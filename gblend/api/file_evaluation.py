@@ -28,9 +28,9 @@ from gblend.data.stored_clip import StoredClip, decode_clip_rows
 from gblend.data.text_column import TextColumn
 from gblend.errors import InputError, JobError, shorten
 from gblend.inference.feature_prediction import clips_of_table
+from gblend.inference.inputs.sources import Source
 from gblend.inference.loaded_model import LoadedModel
 from gblend.inference.prediction import Prediction
-from gblend.inference.sources import Source
 from gblend.pipelines.annotations.notes import LeftOutNote
 from gblend.pipelines.decoding.clip_types import ClipFailure, ClipRequest, DecodeJob, SourceRequest
 from gblend.pipelines.feature_table import FeatureTable

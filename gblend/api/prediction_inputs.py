@@ -12,7 +12,6 @@ import torch
 from gblend.api.manifest import Manifest, as_arrow
 from gblend.errors import InputError
 from gblend.inference.clip_prediction import require_media_modalities
-from gblend.inference.clip_tables import find_column, sources_of_table
 from gblend.inference.feature_prediction import (
     FeatureClip,
     clips_of_arrays,
@@ -20,7 +19,8 @@ from gblend.inference.feature_prediction import (
     modalities_in,
     open_table_in_memory,
 )
-from gblend.inference.sources import Source, find_sources, require_used_rate
+from gblend.inference.inputs.clip_tables import find_column, sources_of_table
+from gblend.inference.inputs.sources import Source, find_sources, require_used_rate
 from gblend.pipelines.annotations.table_files import open_table
 from gblend.pipelines.annotations.user_table import Cells, read_cells, unlabelled_cells
 from gblend.pipelines.decoding.clip_types import DecodeLimits

@@ -15,9 +15,9 @@ from gblend.inference.clip_prediction import required_modalities
 from gblend.inference.feature_prediction import predict_features
 from gblend.inference.file_prediction import predict_files, with_progress
 from gblend.inference.loaded_model import LoadedModel
+from gblend.inference.parquet.directory import PredictionDirectory, reasons_text
+from gblend.inference.parquet.writer import PartWriter, write_in_order, write_parts
 from gblend.inference.prediction import Prediction
-from gblend.inference.prediction_directory import PredictionDirectory, reasons_text
-from gblend.inference.prediction_parts import PartWriter, write_in_order, write_parts
 from gblend.pipelines.decoding.clip_types import DecodeJob
 from gblend.process.logs import log_engine
 from gblend.process.machine_limits import is_on_cluster

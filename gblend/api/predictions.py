@@ -7,9 +7,9 @@ import pyarrow as pa
 
 from gblend.aliases import old_names
 from gblend.api.tabular import Tabular, TabularList
+from gblend.inference.formats import NUMBER, TEXT, clip_columns
+from gblend.inference.parquet.directory import read_parts
 from gblend.inference.prediction import THRESHOLD, Prediction
-from gblend.inference.prediction_directory import read_parts
-from gblend.inference.prediction_files import NUMBER, TEXT, clip_columns
 from gblend.schemas.heads import head_name
 
 __getattr__ = old_names(__name__)

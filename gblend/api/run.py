@@ -18,12 +18,12 @@ from gblend.api.predictions import PredictionFiles, Predictions
 from gblend.config import ComputeConfig, TrainConfig
 from gblend.data.choose_window import Crops, Views
 from gblend.errors import InputError, JobError
-from gblend.inference.clip_classifier import ClipClassifier, load_network
 from gblend.inference.computing import computing
+from gblend.inference.export.clip_classifier import ClipClassifier, load_network
 from gblend.inference.file_prediction import decode_job, require_working
+from gblend.inference.inputs.sources import find_sources
 from gblend.inference.loaded_model import LoadedModel
 from gblend.inference.prediction import Prediction
-from gblend.inference.sources import find_sources
 from gblend.methods import method_of_row
 from gblend.pipelines.decoding.clip_types import DecodeJob, DecodeLimits
 from gblend.pipelines.media.root import MediaRoot
@@ -434,7 +434,7 @@ class Run:
 
         It needs the extra ``onnx``. The file of a run on embeddings lacks the encoders; its metadata describe them.
         """
-        from gblend.inference.onnx_export import describe, export_onnx
+        from gblend.inference.export.onnx_export import describe, export_onnx
 
         require_writable_file(absolute(out))
         model = self.load_model()

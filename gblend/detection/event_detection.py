@@ -10,7 +10,7 @@ from gblend.detection.event_files import event_row
 from gblend.detection.find_events import EventRules, find_events
 from gblend.detection.timeline_page import video_values, write_timeline_page
 from gblend.detection.video_workers import VideoPredictor, predict_videos
-from gblend.inference.sources import Source
+from gblend.inference.inputs.sources import Source
 from gblend.pipelines.decoding.clip_types import ClipFailure
 from gblend.process.progress import progress
 from gblend.report.links import link_to

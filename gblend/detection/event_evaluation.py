@@ -16,8 +16,8 @@ from gblend.detection.find_events import ChosenRules, choose_rules, find_events,
 from gblend.detection.video_workers import VideoPredictor, predict_videos
 from gblend.errors import InputError, JobError, shorten
 from gblend.inference.file_prediction import LIMITS, decode_job
+from gblend.inference.inputs.sources import sources_below
 from gblend.inference.loaded_model import LoadedModel
-from gblend.inference.sources import sources_below
 from gblend.pipelines.annotations import BadRows, events_by_video, read_events
 from gblend.pipelines.annotations.frame_folders import explain_frames
 from gblend.pipelines.annotations.match_files import stems

@@ -20,10 +20,10 @@ from gblend.detection.curves import Curves, predict_curves, with_window_rate
 from gblend.detection.event_files import clock
 from gblend.detection.timeline_page import Timeline
 from gblend.errors import GblendError, JobError
-from gblend.inference.clip_keys import identify_clips, local_digests
 from gblend.inference.file_prediction import require_working
+from gblend.inference.inputs.clip_keys import identify_clips, local_digests
+from gblend.inference.inputs.sources import EMPTY_FOLDER, Source
 from gblend.inference.loaded_model import LoadedModel
-from gblend.inference.sources import EMPTY_FOLDER, Source
 from gblend.pipelines.decoding.clip_types import ClipFailure, DecodeJob
 from gblend.pipelines.decoding.errors import DecoderCrashError
 from gblend.pipelines.decoding.subprocess_client import DecoderClient, shared_decoder

@@ -27,9 +27,9 @@ from gblend.inference.computing import clearing_frames, computing
 from gblend.inference.file_decoding import FileDecoder
 from gblend.inference.file_prediction import describe_prediction, predict_alone
 from gblend.inference.file_reading import DecodedSource, read_on_all_cores
+from gblend.inference.inputs.sources import Source
 from gblend.inference.loaded_model import LoadedModel
 from gblend.inference.prediction import Prediction
-from gblend.inference.sources import Source
 from gblend.pipelines.decoding.clip_types import DecodeJob, one_line
 from gblend.process.machine_limits import count_cores, cpu_limit
 from gblend.schemas.heads import head_name

@@ -15,7 +15,7 @@ from gblend.data.embedding_source import EmbeddingSource
 from gblend.data.run_dataset_info import RunDatasetInfo
 from gblend.data.stored_clip import StoredClip
 from gblend.inference.clip_windows import DecodedWindows, FileCut, cut_file
-from gblend.inference.sources import EMPTY_FOLDER, Source
+from gblend.inference.inputs.sources import EMPTY_FOLDER, Source
 from gblend.inference.video_parts import count_frames, first_frame
 from gblend.pipelines.decoding.clip_types import (
     ClipFailure,

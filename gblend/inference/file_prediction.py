@@ -13,15 +13,15 @@ from gblend.errors import JobError, StoreError
 from gblend.inference.clip_prediction import HeadProbabilities, predict_windows, required_modalities, without_speech
 from gblend.inference.clip_windows import ClipWindows, embed_windows
 from gblend.inference.computing import computing, has_spare_core
-from gblend.inference.example_clip import example_source
 from gblend.inference.feature_prediction import FeatureClip, predict_features
 from gblend.inference.file_decoding import FileDecoder
 from gblend.inference.file_reading import DecodedSource, read_file, read_one_by_one
+from gblend.inference.inputs.example_clip import example_source
+from gblend.inference.inputs.sources import Source
 from gblend.inference.loaded_model import LoadedModel
 from gblend.inference.muted_audio import audio_notes
 from gblend.inference.needed_modalities import UNRELIABLE, needed_modality_note
 from gblend.inference.prediction import Prediction, prediction_of
-from gblend.inference.sources import Source
 from gblend.pipelines.decoding.clip_types import (
     SPARSE_LIMITS,
     ClipFailure,

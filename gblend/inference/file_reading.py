@@ -11,7 +11,7 @@ from itertools import groupby
 from gblend.inference.clip_windows import DecodedWindows
 from gblend.inference.feature_prediction import FeatureClip
 from gblend.inference.file_decoding import DecodedFile, FileDecoder
-from gblend.inference.sources import Source
+from gblend.inference.inputs.sources import Source
 from gblend.pipelines.annotations.files import UNSEEKABLE_EXTENSIONS
 from gblend.pipelines.annotations.text_beside import read_text_beside
 from gblend.pipelines.decoding.clip_types import ClipFailure, DecodeLimits, EncodedClip

@@ -15,7 +15,7 @@ import gblend as gb
 from gblend.api.pretrained_dataset import preprocess_flags
 from gblend.api.settings import resolve_config
 from gblend.config.settings import to_flags
-from gblend.inference.onnx_export import MASK_PREFIX, OUTPUT_PREFIX
+from gblend.inference.export.onnx_export import MASK_PREFIX, OUTPUT_PREFIX
 from gblend.jobs.cli import main
 from gblend.networks.backbones.backbone import ImageFormat
 from gblend.networks.backbones.from_transformers import config_to_json

@@ -17,7 +17,7 @@ import gblend
 from gblend.api.training import train_comparison
 from gblend.embedding.clip_encoder import load_clip_encoder
 from gblend.embedding.presets import ACCURATE, choose_encoders, stored_features
-from gblend.inference.onnx_export import describe
+from gblend.inference.export.onnx_export import describe
 from gblend.jobs.cli import main
 from gblend.pipelines.annotations.csv_cells import format_csv, unescaped
 from tests.support.audio_models import write_ast, write_whisper

@@ -13,7 +13,7 @@ from torch.utils.data import DataLoader
 
 import gblend
 from gblend.config import EncodersConfig
-from gblend.inference.onnx_export import average_pool
+from gblend.inference.export.onnx_export import average_pool
 from gblend.jobs.cli import main
 from gblend.schemas import TensorSpec
 from tests.gblend.data.test_tensor_column import SHAPE, tensor_of

@@ -21,7 +21,7 @@ from gblend.inference.clip_prediction import (
 )
 from gblend.inference.file_decoding import FileDecoder
 from gblend.inference.file_prediction import decode_job
-from gblend.inference.sources import Source
+from gblend.inference.inputs.sources import Source
 from gblend.jobs.cli import main
 from gblend.pipelines.decoding.clip_types import DecodeLimits
 from gblend.pipelines.decoding.subprocess_client import shared_decoder

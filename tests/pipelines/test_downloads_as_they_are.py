@@ -18,7 +18,7 @@ import pyarrow.parquet as pq
 import pytest
 
 import gblend
-from gblend.inference.sources import find_sources
+from gblend.inference.inputs.sources import find_sources
 from gblend.inference.video_parts import SlidingWindow, decode_video
 from gblend.pipelines.decoding.clip_types import ClipRequest, DecodeJob, SourceRequest
 from gblend.pipelines.decoding.subprocess_client import shared_decoder

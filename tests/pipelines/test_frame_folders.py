@@ -10,7 +10,7 @@ import pyarrow.parquet as pq
 import pytest
 
 import gblend as gb
-from gblend.inference.sources import find_sources
+from gblend.inference.inputs.sources import find_sources
 from gblend.pipelines.media.root import MediaRoot
 from gblend.recipes import small_cpu
 from gblend.schemas import RgbSpec

@@ -20,7 +20,7 @@ from torch.utils.data import default_collate
 import gblend as gb
 from gblend.config.model_config import Fusion
 from gblend.data.choose_window import Crops
-from gblend.inference.prediction_files import prediction_rows, prediction_table
+from gblend.inference.formats import prediction_rows, prediction_table
 from gblend.methods import all_methods, find_method
 from gblend.methods.planning import has_fused_head
 from gblend.recipes import RECIPES

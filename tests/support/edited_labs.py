@@ -14,7 +14,7 @@ import pytest
 
 import gblend as gb
 from gblend.data.choose_window import Views
-from gblend.inference.prediction_directory import PredictionDirectory
+from gblend.inference.parquet.directory import PredictionDirectory
 from gblend.runs.trained_network import load_trained
 from gblend.schemas.features import RgbSpec
 from tests.support.feature_tables import CLASSES, SPLITS, noisy_vectors

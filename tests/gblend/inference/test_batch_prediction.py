@@ -18,8 +18,8 @@ from gblend.data.choose_window import Views
 from gblend.inference import batch_prediction, file_reading
 from gblend.inference.batch_prediction import predict_on_gpu
 from gblend.inference.file_prediction import LIMITS, decode_job
+from gblend.inference.inputs.sources import find_sources
 from gblend.inference.loaded_model import LoadedModel
-from gblend.inference.sources import find_sources
 from gblend.jobs.cli import main
 from gblend.pipelines.media.root import MediaRoot
 from gblend.runs.trained_network import load_trained

@@ -9,7 +9,7 @@ import pyarrow.parquet as pq
 import pytest
 
 import gblend as gb
-from gblend.inference.clip_tables import sources_of_table
+from gblend.inference.inputs.clip_tables import sources_of_table
 from gblend.pipelines.annotations.user_table import unlabelled_cells
 from gblend.pipelines.media.root import MediaRoot
 from gblend.storage.files import Store

@@ -6,9 +6,9 @@ import ray
 from hypothesis import given, strategies as st
 
 from gblend.errors import JobError
-from gblend.inference.cluster_prediction import _complete_parts, attempt_files, decoding_nodes
-from gblend.inference.decoding_tasks import plan_tasks
-from gblend.inference.sources import Source
+from gblend.inference.inputs.sources import Source
+from gblend.inference.parquet.decoding_tasks import plan_tasks
+from gblend.inference.parquet.ray_gpus import _complete_parts, attempt_files, decoding_nodes
 from gblend.pipelines.media.root import MediaRoot
 from gblend.pipelines.ray_rows import MAX_ATTEMPTS, count_attempts
 from gblend.workers.embed_workers import spread_rows

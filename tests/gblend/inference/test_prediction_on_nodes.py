@@ -10,7 +10,7 @@ import gblend as gb
 from benchmarks.shared.job import environment
 from benchmarks.shared.nodes import simulated_nodes
 from benchmarks.shared.processes import descendants
-from gblend.inference.prediction_directory import read_parts
+from gblend.inference.parquet.directory import read_parts
 from tests.support.paths import ROOT
 from tests.support.ray_worker import FORKING_NODES
 from tests.support.simulated_gpu import GATE, picky_run, write_plain_video

@@ -16,7 +16,7 @@ from fsspec.implementations.memory import MemoryFileSystem
 from PIL import Image
 
 import gblend as gb
-from gblend.inference import prediction_parts
+from gblend.inference.parquet import writer
 from gblend.jobs.cli import main
 from gblend.pipelines.decoding.clip_types import DecodeLimits
 from gblend.pipelines.media.root import MediaRoot
@@ -70,13 +70,13 @@ def test_the_same_call_writes_only_what_is_missing_or_has_changed(run, media, tm
 @pytest.fixture
 def predicted(monkeypatch):
     """The names of the files that are predicted."""
-    names, predict_files = [], prediction_parts.predict_files
+    names, predict_files = [], writer.predict_files
 
     def counting(sources, *arguments, **options):
         names.extend(source.entry.uri.rpartition("/")[2] for source in sources)
         return predict_files(sources, *arguments, **options)
 
-    monkeypatch.setattr(prediction_parts, "predict_files", counting)
+    monkeypatch.setattr(writer, "predict_files", counting)
     return names
 
 
@@ -145,7 +145,7 @@ def test_too_many_failed_clips_fail_the_job_until_a_higher_rate_allows_them(run,
 
 def test_ids_of_which_one_equals_its_row_are_no_positions():
     stored = pa.table({"row": [0, 1, 2], "file": ["7", "1", "9"], "error": [None] * 3})
-    assert not prediction_parts._loses_unnamed(stored, stored[:2], has_fewer=True)
+    assert not writer._loses_unnamed(stored, stored[:2], has_fewer=True)
 
 
 def test_an_outage_of_the_listing_stops_the_job_but_a_refusal_does_not(run, photos, tmp_path, monkeypatch):

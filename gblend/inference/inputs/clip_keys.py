@@ -11,7 +11,7 @@ from dataclasses import dataclass, replace
 from hashlib import sha256
 from itertools import chain
 
-from gblend.inference.sources import Source
+from gblend.inference.inputs.sources import Source
 from gblend.pipelines.annotations.files import is_media
 from gblend.pipelines.media.digests import Digest, FileVersion
 from gblend.pipelines.media.root import MediaEntry, MediaRoot

@@ -1,6 +1,6 @@
 """A trained model as an ONNX file, for programs without PyTorch.
 
-The graph is that of `gblend.inference.clip_classifier.ClipClassifier`, preprocessing included. Its inputs are the
+The graph is that of `gblend.inference.export.clip_classifier.ClipClassifier`, preprocessing included. Its inputs are the
 modalities and one mask for each, and its outputs are the probabilities by head and by predictor. The metadata of the
 file are JSON texts that describe them. A run on embeddings has the embeddings as its inputs.
 """
@@ -19,8 +19,8 @@ from torch.overrides import TorchFunctionMode
 
 from gblend.data.torch_dataset import single_or_dict
 from gblend.errors import InputError
-from gblend.inference.clip_classifier import ClipClassifier
-from gblend.inference.encoder_description import describe_encoders, describe_frames
+from gblend.inference.export.clip_classifier import ClipClassifier
+from gblend.inference.export.encoder_description import describe_encoders, describe_frames
 from gblend.inference.muted_audio import AUDIO, SILENT_DBFS
 
 logger = logging.getLogger(__name__)

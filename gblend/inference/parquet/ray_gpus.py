@@ -29,13 +29,13 @@ from ray.data import TaskPoolStrategy
 from gblend.data.choose_window import Views
 from gblend.errors import GblendError, JobError
 from gblend.inference.batch_prediction import predict_in_batches
-from gblend.inference.clip_keys import Clip, local_digests
-from gblend.inference.decoding_tasks import plan_tasks
 from gblend.inference.file_decoding import FileDecoder
 from gblend.inference.file_reading import by_file, read_file
+from gblend.inference.formats import prediction_table
+from gblend.inference.inputs.clip_keys import Clip, local_digests
+from gblend.inference.inputs.sources import Source
 from gblend.inference.loaded_model import LoadedModel
-from gblend.inference.prediction_files import prediction_table
-from gblend.inference.sources import Source
+from gblend.inference.parquet.decoding_tasks import plan_tasks
 from gblend.pipelines.decoding.clip_types import ClipFailure, DecodeJob
 from gblend.pipelines.decoding.subprocess_client import shared_decoder
 from gblend.pipelines.node_expectations import expect_job, expect_media_store

@@ -11,7 +11,7 @@ from itertools import chain, islice
 import numpy as np
 
 from gblend.inference.file_reading import divide_into_passes
-from gblend.inference.sources import Source
+from gblend.inference.inputs.sources import Source
 
 CLIPS_PER_TASK = 32
 """Clips of short files in a task. Parts grow with the job."""

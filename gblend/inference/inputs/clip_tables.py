@@ -13,7 +13,7 @@ import numpy as np
 import pyarrow as pa
 
 from gblend.errors import InputError
-from gblend.inference.sources import Source
+from gblend.inference.inputs.sources import Source
 from gblend.pipelines.annotations.audio_files import folders_near, pair_audio, pairs_by_stem
 from gblend.pipelines.annotations.column_names import COMMON_NAMES
 from gblend.pipelines.annotations.columns import empty_to_null, pc, to_array

@@ -23,14 +23,14 @@ import pyarrow as pa
 from gblend.data.choose_window import Views
 from gblend.errors import GblendError, JobError
 from gblend.inference.batch_prediction import predict_on_gpu
-from gblend.inference.clip_keys import Clip, identify_clips, local_digests
 from gblend.inference.file_prediction import predict_files
+from gblend.inference.formats import prediction_table
+from gblend.inference.inputs.clip_keys import Clip, identify_clips, local_digests
+from gblend.inference.inputs.sources import UNNAMED, Source
 from gblend.inference.loaded_model import LoadedModel
+from gblend.inference.parquet.directory import PredictionDirectory, count_reasons, write_part
+from gblend.inference.parquet.kept_rows import LIMITS_KEY, keys_metadata, match_parts, update_part
 from gblend.inference.prediction import Prediction
-from gblend.inference.prediction_directory import PredictionDirectory, count_reasons, write_part
-from gblend.inference.prediction_files import prediction_table
-from gblend.inference.sources import UNNAMED, Source
-from gblend.inference.stored_predictions import LIMITS_KEY, keys_metadata, match_parts, update_part
 from gblend.pipelines.decoding.clip_types import DecodeJob
 from gblend.pipelines.manifest import CheckedManifest
 from gblend.pipelines.shards.plan import largest_first, plan_shards, shard_index
@@ -230,7 +230,7 @@ def _write_from_gpus(
     parts: Sequence[Part], writer: PartWriter, accelerator_type: str | None
 ) -> Generator[tuple[Part, Counter[str]], None, None]:
     """Write the rows that the GPUs of a cluster send, several parts at a time, because a store may be slower."""
-    from gblend.inference.cluster_prediction import predict_on_cluster  # Only here, because Ray takes a second to load.
+    from gblend.inference.parquet.ray_gpus import predict_on_cluster  # Only here, because Ray takes a second to load.
 
     clips = [dict(zip(part.rows, part.clips, strict=True)) for part in parts]
     trained, writing = writer.model.trained, deque[tuple[Part, Future[Counter[str]]]]()

@@ -8,9 +8,9 @@ from typing import Any
 import numpy as np
 import pyarrow as pa
 
-from gblend.inference.clip_keys import Clip, clip_key
+from gblend.inference.formats import NUMBER, TEXT
+from gblend.inference.inputs.clip_keys import Clip, clip_key
 from gblend.inference.prediction import Prediction
-from gblend.inference.prediction_files import NUMBER, TEXT
 from gblend.pipelines.media.digests import FileVersion
 from gblend.schemas import Task
 from gblend.schemas.heads import head_name

@@ -8,9 +8,9 @@ from typing import Any
 
 import pyarrow as pa
 
-from gblend.inference.clip_keys import Clip
-from gblend.inference.prediction_directory import PredictionDirectory, write_part
-from gblend.inference.upgrades import upgrade_keys
+from gblend.inference.inputs.clip_keys import Clip
+from gblend.inference.parquet.directory import PredictionDirectory, write_part
+from gblend.inference.parquet.upgrades import upgrade_keys
 from gblend.schemas.tables import REASONS
 from gblend.storage.files import REQUESTS_IN_FLIGHT
 

@@ -14,7 +14,7 @@ import pyarrow.parquet as pq
 
 from gblend.data.choose_window import Views
 from gblend.errors import InputError, JobError
-from gblend.inference.upgrades import upgrade_directory, with_current_labels
+from gblend.inference.parquet.upgrades import upgrade_directory, with_current_labels
 from gblend.networks.backbones.identity import checksum_of
 from gblend.runs.same_work import checksum_of_model_code
 from gblend.runs.trained_network import TrainedNetwork

@@ -7,7 +7,7 @@ from typing import Any
 
 import numpy as np
 
-from gblend.inference.sources import Source
+from gblend.inference.inputs.sources import Source
 from gblend.pipelines.media.root import MediaRoot
 
 SIDE_PX, FPS, RATE_HZ = 64, 8, 16_000
