@@ -21,8 +21,8 @@ import pandas as pd
 
 import gblend as gb
 from gblend.data.run_data import RunData, join_clips, load_run_data
-from gblend.runs.dataset_location import find_dataset
 from gblend.runs.finished_runs import read_run
+from gblend.runs.identity.dataset_location import find_dataset
 from gblend.runs.trained_network import stored_inputs
 from gblend.schemas.features import STORED_MODALITIES
 

@@ -1,7 +1,7 @@
 """The files of a run directory, and the records in them.
 
     config.json      all settings of the run; written first, so that no run with other settings uses the directory
-    data.json        where the dataset is now, and checksums of its contents (`gblend.runs.dataset_location`)
+    data.json        where the dataset is now, and checksums of its contents (`gblend.runs.identity.dataset_location`)
     state/           checkpoints while the run is not finished (`gblend.runs.checkpoints`)
     epochs/          models of checkpoints that were used before the end (`gblend.runs.last_checkpoint`)
     inputs.json      inputs and classes of the model (`gblend.data.run_dataset_info`)

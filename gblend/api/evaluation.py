@@ -17,10 +17,10 @@ from gblend.errors import InputError
 from gblend.methods import find_method
 from gblend.pipelines.settings import is_clip_table
 from gblend.results.text_format import aligned, decimal
-from gblend.runs.dataset_location import find_dataset, is_dataset_of
 from gblend.runs.evaluation import evaluate_ensemble
 from gblend.runs.evaluation_files import SplitScores, clip_scores_path, evaluation_path
 from gblend.runs.finished_runs import FinishedRun
+from gblend.runs.identity.dataset_location import find_dataset, is_dataset_of
 from gblend.runs.trained_network import ensemble_members
 from gblend.schemas import SPLITS
 from gblend.schemas.checks import require

@@ -43,8 +43,8 @@ from gblend.report.previews import FRAME_PX, FRAMES, Previews
 from gblend.results.model_score import ModelScore, ScoreWarning
 from gblend.results.text_format import capitalize, decimal
 from gblend.runs.evaluation_files import evaluation_path
-from gblend.runs.leaks import FileLeaks, file_leaks
-from gblend.runs.seen_clips import ScoredClips, tensor_keys
+from gblend.runs.identity.leaks import FileLeaks, file_leaks
+from gblend.runs.identity.seen_clips import ScoredClips, tensor_keys
 from gblend.runs.trained_network import TrainedNetwork
 from gblend.schemas import SPLITS, Task
 from gblend.schemas.features import FeatureSpec, RgbSpec, WaveformSpec, fingerprint_of

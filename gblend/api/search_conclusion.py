@@ -15,7 +15,7 @@ from gblend.errors import JobError
 from gblend.report.search_page import race_table, trial_row, write_search_report
 from gblend.report.trial_figures import importance, why_no_importance
 from gblend.results.text_format import aligned
-from gblend.runs.leaks import search_leaks
+from gblend.runs.identity.leaks import search_leaks
 from gblend.runs.plan import Plan
 from gblend.schemas.run import REPORT_FILE
 from gblend.scoring.head_metrics import metric_text

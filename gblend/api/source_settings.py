@@ -15,8 +15,8 @@ from gblend.methods import find_method
 from gblend.methods.own_settings import TRAIN_ON
 from gblend.recipes import features
 from gblend.results.run_notes import require_useful
-from gblend.runs.dataset_location import is_copy_of_dataset
 from gblend.runs.finished_runs import FinishedRun, read_run
+from gblend.runs.identity.dataset_location import is_copy_of_dataset
 from gblend.runs.last_checkpoint import is_unfinished, last_checkpoint
 from gblend.runs.source_copy import find_source_copy
 from gblend.runs.source_run import APPLIES_TO, FORMERLY_INHERITED, HOLDOUT_SETTINGS, INHERITED, STANDARDIZED

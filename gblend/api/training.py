@@ -36,8 +36,8 @@ from gblend.results.comparison import compare_runs
 from gblend.results.run_notes import divergence, has_diverged, require_useful
 from gblend.results.text_format import join_words
 from gblend.runs.finished_runs import keep_choices, read_run, run_names
+from gblend.runs.identity.run_files import join_refusals
 from gblend.runs.plan import Plan, make_plan
-from gblend.runs.run_files import join_refusals
 from gblend.runs.source_copy import keeping_source
 from gblend.schemas.checks import require
 from gblend.schemas.run import CONFIG_FILE, REPORT_FILE

@@ -21,9 +21,9 @@ from gblend.methods import Equal, Online
 from gblend.process.logs import log_engine
 from gblend.process.progress import progress
 from gblend.recipes import ChangedRecipe, Recipe, load_recipe, recipe_to_tune, stored_recipe
-from gblend.runs.loggers import open_group
+from gblend.runs.identity.starting_weights import describe_weights
 from gblend.runs.plan import Plan, make_plan
-from gblend.runs.starting_weights import describe_weights
+from gblend.runs.tracking.loggers import open_group
 from gblend.schemas import Task
 from gblend.schemas.checks import require_one_of
 from gblend.schemas.heads import FUSED, head_names

@@ -20,7 +20,7 @@ from gblend.inspection.near_duplicates import find_near_duplicates
 from gblend.pipelines.media.root import MediaRoot
 from gblend.results.model_score import ScoreWarning
 from gblend.results.score_warnings import FileProperty, class_masks, shortcut_warnings
-from gblend.runs.seen_clips import copies_of_tensors
+from gblend.runs.identity.seen_clips import copies_of_tensors
 from gblend.schemas import Task
 from gblend.schemas.bursts import FRAME_INTERVAL_S
 from gblend.schemas.heads import tasks_by_key

@@ -13,8 +13,8 @@ from gblend.data.run_data import RunData
 from gblend.errors import shorten
 from gblend.methods import RunSpec
 from gblend.methods.planning import default_methods
-from gblend.runs.leaks import FORMER_FILE
-from gblend.runs.run_files import OtherRunsError
+from gblend.runs.identity.leaks import FORMER_FILE
+from gblend.runs.identity.run_files import OtherRunsError
 from gblend.schemas.run import FIGURE_FILE, RUN_FILES, TABLE_FILE
 from gblend.storage.files import CLAIM, TEMPORARY, Store, delete, list_directory
 from gblend.storage.job_log import LOG_FILE

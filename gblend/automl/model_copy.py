@@ -10,8 +10,8 @@ from gblend.automl.folds import UnseenClips
 from gblend.errors import shorten
 from gblend.results.model_score import ModelScore
 from gblend.runs.finished_runs import read_run
-from gblend.runs.leaks import seen_by
-from gblend.runs.seen_clips import write_seen
+from gblend.runs.identity.leaks import seen_by
+from gblend.runs.identity.seen_clips import write_seen
 from gblend.schemas.run import CHECKPOINT_FILE, INPUTS_FILE, REPORT_FILE, RESULT_FILE, RUN_FILES, SEEN_FILE
 from gblend.storage.documents import read_object, to_json, write_json
 from gblend.storage.files import Store, exists, list_directory

@@ -32,8 +32,8 @@ from gblend.process.logs import RESULT
 from gblend.process.machine_limits import is_on_cluster
 from gblend.process.progress import progress
 from gblend.results.text_format import aligned, decimal
-from gblend.runs.leaks import file_leaks
-from gblend.runs.seen_clips import ScoredClips
+from gblend.runs.identity.leaks import file_leaks
+from gblend.runs.identity.seen_clips import ScoredClips
 from gblend.runs.trained_network import in_precision, load_trained
 from gblend.schemas.checks import require
 from gblend.schemas.heads import head_name

@@ -19,10 +19,10 @@ from gblend.methods.planning import METHOD_SETTINGS, has_fused_head, unread_sett
 from gblend.process.invocation import current_invocation
 from gblend.recipes import RECIPES, UNTIL_LEARNED, small_cpu
 from gblend.runs.finished_runs import FinishedRun
-from gblend.runs.run_files import ANNOTATIONS, ANNOTATIONS_FILE, PREDICT_BY
-from gblend.runs.same_work import CODE_KEYS
+from gblend.runs.identity.run_files import ANNOTATIONS, ANNOTATIONS_FILE, PREDICT_BY
+from gblend.runs.identity.same_work import CODE_KEYS
+from gblend.runs.identity.starting_weights import WEIGHT_CHECKSUMS
 from gblend.runs.source_run import HOLDOUT_SETTINGS, INHERITED, STANDARDIZED
-from gblend.runs.starting_weights import WEIGHT_CHECKSUMS
 from gblend.runs.trained_network import stored_inputs
 from gblend.schedule import late_changes
 from gblend.schemas.features import STORED_MODALITIES

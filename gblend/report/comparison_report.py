@@ -16,11 +16,11 @@ from gblend.report.run_mistakes import load_mistakes
 from gblend.report.run_report import write_report
 from gblend.report.sample_clips import load_predictions, load_samples, predicting_run
 from gblend.results.comparison import ComparisonResult
-from gblend.runs.dataset_location import find_dataset
 from gblend.runs.finished_runs import FinishedRun
-from gblend.runs.run_files import ANNOTATIONS, ANNOTATIONS_FILE, MEASURE_BY, PREDICT_BY
-from gblend.runs.same_work import CODE, CODE_KEYS, code_changes, stored_code
-from gblend.runs.starting_weights import WEIGHT_CHECKSUMS
+from gblend.runs.identity.dataset_location import find_dataset
+from gblend.runs.identity.run_files import ANNOTATIONS, ANNOTATIONS_FILE, MEASURE_BY, PREDICT_BY
+from gblend.runs.identity.same_work import CODE, CODE_KEYS, code_changes, stored_code
+from gblend.runs.identity.starting_weights import WEIGHT_CHECKSUMS
 from gblend.schemas.run import OUTPUTS_FILE
 from gblend.storage.files import exists
 

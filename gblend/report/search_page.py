@@ -17,8 +17,8 @@ from gblend.report.trial_figures import (
 )
 from gblend.results.table_columns import Group, comparison_columns
 from gblend.results.text_format import decimal
-from gblend.runs.dataset_location import read_location
 from gblend.runs.finished_runs import FinishedRun, read_run
+from gblend.runs.identity.dataset_location import read_location
 from gblend.scoring.head_metrics import metric_text
 from gblend.search.budget import planned_trials
 from gblend.search.final_comparison import EQUAL, UNSEARCHED

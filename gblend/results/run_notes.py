@@ -20,9 +20,9 @@ from gblend.results.text_format import join_words
 from gblend.results.underfitting import underfitting
 from gblend.runs.divergence import TRY_AGAIN, can_try_again
 from gblend.runs.finished_runs import FinishedRun
-from gblend.runs.run_files import ANNOTATIONS, identifying_settings
-from gblend.runs.same_work import CODE, CODE_KEYS, code_changes, stored_code
-from gblend.runs.starting_weights import WEIGHT_CHECKSUMS
+from gblend.runs.identity.run_files import ANNOTATIONS, identifying_settings
+from gblend.runs.identity.same_work import CODE, CODE_KEYS, code_changes, stored_code
+from gblend.runs.identity.starting_weights import WEIGHT_CHECKSUMS
 from gblend.schemas.features import fingerprint_of
 from gblend.schemas.heads import FUSED, branches_of, heads_by_task
 from gblend.schemas.run import RunResult, ScoresBySplit

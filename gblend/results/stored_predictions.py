@@ -14,10 +14,10 @@ from gblend.data.split import open_split
 from gblend.errors import InputError, StoreError
 from gblend.process.progress import progress
 from gblend.results.differences import ClipPredictions, Scoring
-from gblend.runs.dataset_location import find_dataset
 from gblend.runs.evaluation_files import clip_scores_path, evaluation_path
 from gblend.runs.finished_runs import FinishedRun
-from gblend.runs.run_files import ANNOTATIONS_FILE
+from gblend.runs.identity.dataset_location import find_dataset
+from gblend.runs.identity.run_files import ANNOTATIONS_FILE
 from gblend.schemas.heads import heads_by_task
 from gblend.schemas.run import OUTPUTS_FILE, RunResult
 from gblend.scoring.block_metrics import TaskScores

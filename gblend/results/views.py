@@ -14,7 +14,7 @@ from gblend.results.run_notes import has_diverged, without_diverged_scores
 from gblend.results.text_format import views_text
 from gblend.runs.evaluation_files import SplitScores, read_evaluations
 from gblend.runs.finished_runs import FinishedRun
-from gblend.runs.run_files import ANNOTATIONS_FILE
+from gblend.runs.identity.run_files import ANNOTATIONS_FILE
 from gblend.schemas.features import STORED_MODALITIES
 from gblend.schemas.run import RunResult
 from gblend.scoring.compared_by import with_metric, with_predictor

@@ -10,18 +10,27 @@ The path of a clip to a step:
             data/stored_clip_dataset.py    reads a clip, chooses a window, and makes the input of the model
           training/step.py             forward pass, loss and update
 
-Meanwhile, ``saver.py`` writes ``run_state.py`` to ``checkpoints.py``, and ``recorder.py`` hands the records to
-``loggers.py``, every few steps of ``step_monitor.py`` to ``step_log.py``, and the time left to ``progress.py``.
-``loggers.py`` sends ``curves.py`` to each ``log_service.py``: ``event_files.py``, ``mlflow_log.py``, ``wandb_log.py``.
-``history.py`` measures every epoch, and ``run_scores.py`` the result. ``run_files.py``, ``same_work.py``
-and ``dataset_location.py`` recognize a run and its dataset.
+Before the first step:
 
-``finished_runs.py`` reads the records of a run back, and ``trained_network.py`` its model. ``evaluation.py`` scores
-that model with several views, for ``evaluation_files.py``. ``learning_check.py`` warns of a run that does not learn.
-``seen_clips.py`` records a run's training clips, and ``leaks.py`` writes the notes on leaked clips.
-``last_checkpoint.py`` makes an unfinished run usable. ``average_trainer.py`` trains ``linear+equal``.
-``head_regression.py`` fits the heads of epoch 0, and ``trained_layers.py`` names the layers that train after it.
-``missing_modalities.py`` finds what a fused head cannot do without.
-``unused_settings.py`` finds the settings that no run of a job uses.
+    unused_settings.py     finds the settings that no run of a job uses
+    identity/              recognizes a stored run, its dataset and its training clips
+    source_run.py          loads the model of ``init``
+    head_regression.py     fits the heads of epoch 0; trained_layers.py names the layers that train after it
+
+During training:
+
+    saver.py               writes run_state.py to checkpoints.py
+    history.py             measures every epoch; learning_check.py warns of a run that does not learn
+    recorder.py            hands the records to tracking/, and the time left to progress.py
+    step_monitor.py        makes a record of every few steps, for step_log.py
+    average_trainer.py     trains ``linear+equal``
+
+After training:
+
+    run_scores.py          scores the result; missing_modalities.py chooses the heads for clips that lack a modality
+    finished_runs.py       reads the records of a run back, and trained_network.py its model
+    evaluation.py          scores that model with several views, for evaluation_files.py
+    last_checkpoint.py     makes an unfinished run usable
+
 `gblend.estimation` describes how a loss weight is estimated.
 """

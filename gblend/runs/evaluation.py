@@ -30,10 +30,10 @@ from gblend.errors import InputError
 from gblend.methods import find_method
 from gblend.networks import distributed
 from gblend.process.durations import PROGRESS_INTERVAL_S, Report, Timer
-from gblend.runs.dataset_location import is_dataset_of
 from gblend.runs.evaluation_files import SplitScores, clip_scores_path, read_evaluation
 from gblend.runs.finished_runs import FinishedRun, main_prediction, read_run
-from gblend.runs.leaks import evaluation_leaks
+from gblend.runs.identity.dataset_location import is_dataset_of
+from gblend.runs.identity.leaks import evaluation_leaks
 from gblend.runs.run_scores import scores_of_first_worker
 from gblend.runs.trained_network import TrainedNetwork, load_trained
 from gblend.schemas import DatasetInfo

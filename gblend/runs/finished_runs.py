@@ -10,8 +10,8 @@ from jaxtyping import Bool, Float, Int
 from gblend.config.versions import upgrade_settings
 from gblend.errors import InputError
 from gblend.methods.names import BUILT_IN
-from gblend.runs.dataset_location import read_location
-from gblend.runs.run_files import MEASURE_BY, PREDICT_BY, read_result
+from gblend.runs.identity.dataset_location import read_location
+from gblend.runs.identity.run_files import MEASURE_BY, PREDICT_BY, read_result
 from gblend.runs.run_scores import with_best_head_by
 from gblend.runs.upgrades import has_metric, scored_by
 from gblend.schemas.run import (

@@ -25,11 +25,11 @@ from gblend.errors import InputError, StoreError
 from gblend.methods import RunSpec, find_method, needed_runs
 from gblend.networks.checkpoint import save_checkpoint
 from gblend.runs.checkpoints import CheckpointManager, saved_position
-from gblend.runs.dataset_location import DatasetLocation, find_dataset, is_dataset_of, write_location
-from gblend.runs.leaks import seen_by_sources
+from gblend.runs.identity.dataset_location import DatasetLocation, find_dataset, is_dataset_of, write_location
+from gblend.runs.identity.leaks import seen_by_sources
+from gblend.runs.identity.run_files import identifying_settings
+from gblend.runs.identity.seen_clips import seen_in_training, write_seen
 from gblend.runs.make_trainer import prepare_trainer
-from gblend.runs.run_files import identifying_settings
-from gblend.runs.seen_clips import seen_in_training, write_seen
 from gblend.runs.source_copy import find_source_copy
 from gblend.runs.trainer import Trainer
 from gblend.runs.upgrades import state_to_resume

@@ -28,13 +28,10 @@ from gblend.networks.backbones.audio_from_transformers import AudioFeatures
 from gblend.networks.backbones.encoder import PretrainedEncoder
 from gblend.networks.prepare import prepare_for_training, require_audio_rate
 from gblend.runs.checkpoints import delete_checkpoints, require_workers, saved_by
-from gblend.runs.dataset_location import DatasetLocation, read_location, write_location
 from gblend.runs.divergence import can_try_again
-from gblend.runs.leaks import seen_by, training_leaks
-from gblend.runs.loggers import require_packages
-from gblend.runs.memory_count import MEASURED_CLIPS, empty_inputs
-from gblend.runs.progress import branch_epochs, network_epochs
-from gblend.runs.run_files import (
+from gblend.runs.identity.dataset_location import DatasetLocation, read_location, write_location
+from gblend.runs.identity.leaks import seen_by, training_leaks
+from gblend.runs.identity.run_files import (
     finished_run,
     identifying_settings,
     join_refusals,
@@ -42,7 +39,10 @@ from gblend.runs.run_files import (
     settings_to_keep,
     version_of_job,
 )
+from gblend.runs.memory_count import MEASURED_CLIPS, empty_inputs
+from gblend.runs.progress import branch_epochs, network_epochs
 from gblend.runs.source_run import describe_start, start_model
+from gblend.runs.tracking.loggers import require_packages
 from gblend.runs.unused_settings import RunFacts
 from gblend.schemas.run import CONFIG_FILE, RESULT_FILE, STATE_DIRECTORY
 from gblend.storage.documents import read_object

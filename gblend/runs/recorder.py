@@ -6,11 +6,11 @@ from contextlib import contextmanager
 from dataclasses import dataclass, field
 from typing import Any
 
-from gblend.runs.curves import Record
-from gblend.runs.loggers import RunLog
 from gblend.runs.progress import ProgressReporter
 from gblend.runs.run_state import RunState
 from gblend.runs.step_log import StepLog
+from gblend.runs.tracking.curves import Record
+from gblend.runs.tracking.loggers import RunLog
 from gblend.schemas.run import HISTORY_FILE, WEIGHTS_FILE, EpochRecord, EstimateRecord
 from gblend.schemas.steps import StepRecord
 from gblend.storage.documents import to_json, write_lines

@@ -19,9 +19,9 @@ from gblend.embedding.clip_encoder import ClipEncoder, WindowExtractor, embed_cl
 from gblend.errors import InputError
 from gblend.networks.backbones.identity import Identity
 from gblend.networks.prepare import require_working_cudnn
-from gblend.runs.same_work import checksum_of_model_code
+from gblend.runs.identity.same_work import checksum_of_model_code
+from gblend.runs.identity.starting_weights import checksum_of_weights
 from gblend.runs.source_run import feature_differences
-from gblend.runs.starting_weights import checksum_of_weights
 from gblend.runs.trained_network import load_source
 from gblend.schemas import DatasetInfo, FeatureSpec
 from gblend.schemas.features import STORED_MODALITIES, StoredModality

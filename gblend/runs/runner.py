@@ -30,7 +30,6 @@ from gblend.networks.checkpoint import save_checkpoint
 from gblend.process.durations import Report
 from gblend.process.logs import redirect_log
 from gblend.runs.checkpoints import CheckpointManager, delete_checkpoints
-from gblend.runs.dataset_location import DatasetLocation, write_location
 from gblend.runs.divergence import (
     FINITE_DIRECTORY,
     DivergenceCheck,
@@ -41,12 +40,9 @@ from gblend.runs.divergence import (
 )
 from gblend.runs.environment import describe_environments
 from gblend.runs.gpu_memory import using_gpu_memory
-from gblend.runs.leaks import seen_by_sources, training_leaks
-from gblend.runs.loggers import RunLog, open_log
-from gblend.runs.make_trainer import prepare_trainer
-from gblend.runs.progress import GROUP_SCORES_EVERY_S, ProgressReporter, with_label
-from gblend.runs.recorder import RunRecorder
-from gblend.runs.run_files import (
+from gblend.runs.identity.dataset_location import DatasetLocation, write_location
+from gblend.runs.identity.leaks import seen_by_sources, training_leaks
+from gblend.runs.identity.run_files import (
     finished_run,
     identifying_settings,
     read_result,
@@ -54,11 +50,15 @@ from gblend.runs.run_files import (
     settings_to_keep,
     version_of_job,
 )
+from gblend.runs.identity.seen_clips import seen_in_training, write_seen
+from gblend.runs.make_trainer import prepare_trainer
+from gblend.runs.progress import GROUP_SCORES_EVERY_S, ProgressReporter, with_label
+from gblend.runs.recorder import RunRecorder
 from gblend.runs.run_scores import RunScores, join_runs, score_run
 from gblend.runs.run_state import read_records
 from gblend.runs.saver import RunSaver
-from gblend.runs.seen_clips import seen_in_training, write_seen
 from gblend.runs.step_log import StepLog
+from gblend.runs.tracking.loggers import RunLog, open_log
 from gblend.runs.trainer import Trainer
 from gblend.runs.upgrades import state_to_resume
 from gblend.schemas.heads import FUSED, head_names

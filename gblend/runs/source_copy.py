@@ -9,9 +9,9 @@ from collections.abc import Iterator
 from contextlib import contextmanager
 
 from gblend.runs.finished_runs import begun_runs
-from gblend.runs.leaks import seen_by
-from gblend.runs.seen_clips import write_seen
-from gblend.runs.starting_weights import ORIGIN_FILE, SOURCE_COPY
+from gblend.runs.identity.leaks import seen_by
+from gblend.runs.identity.seen_clips import write_seen
+from gblend.runs.identity.starting_weights import ORIGIN_FILE, SOURCE_COPY
 from gblend.runs.trained_network import load_source, stored_inputs
 from gblend.schemas.run import (
     CHECKPOINT_FILE,

@@ -7,7 +7,7 @@ from dataclasses import replace
 
 from gblend.config import ComputeConfig
 from gblend.process.durations import Timer
-from gblend.runs.loggers import RunLog
+from gblend.runs.tracking.loggers import RunLog
 from gblend.schemas.steps import STEPS_FILE, StepRecord, step_record
 from gblend.storage.documents import read_lines, to_json, write_lines
 

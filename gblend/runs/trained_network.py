@@ -23,10 +23,10 @@ from gblend.methods import RunSpec, find_method, needed_runs
 from gblend.networks.backbones.encoder import adapt_checkpoint
 from gblend.networks.checkpoint import read_checkpoint
 from gblend.networks.model import BlendModel, make_model
-from gblend.runs.dataset_location import find_dataset, read_location
 from gblend.runs.finished_runs import FinishedRun, read_run
-from gblend.runs.run_files import ANNOTATIONS_FILE
-from gblend.runs.same_work import code_changes, model_code_checksums, stored_code
+from gblend.runs.identity.dataset_location import find_dataset, read_location
+from gblend.runs.identity.run_files import ANNOTATIONS_FILE
+from gblend.runs.identity.same_work import code_changes, model_code_checksums, stored_code
 from gblend.schemas import DatasetInfo, FeatureSpec
 from gblend.schemas.heads import FUSED
 from gblend.schemas.run import CHECKPOINT_FILE, CONFIG_FILE, HOLDOUT_FILE, INPUTS_FILE, REFIT_FILE, RunResult

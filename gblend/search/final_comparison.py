@@ -17,9 +17,9 @@ from gblend.config.versions import VERSION_KEY, upgrade_settings
 from gblend.methods import Equal, Online, RunSpec, find_method
 from gblend.methods.names import is_custom
 from gblend.methods.planning import METHOD_SETTINGS
+from gblend.runs.identity.run_files import identifying_settings
+from gblend.runs.identity.same_work import work_changes
 from gblend.runs.plan import Plan, make_plan
-from gblend.runs.run_files import identifying_settings
-from gblend.runs.same_work import work_changes
 from gblend.schedule import super_epochs
 from gblend.schemas.run import CONFIG_FILE
 from gblend.search.trial_config import TrialConfig

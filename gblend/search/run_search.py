@@ -24,8 +24,8 @@ from gblend.errors import InputError
 from gblend.process.durations import Step
 from gblend.process.global_state import environment_variables, log_levels
 from gblend.ray_internals.tune import silent_progress
+from gblend.runs.identity.run_files import RAY_PREFIX
 from gblend.runs.plan import Plan
-from gblend.runs.run_files import RAY_PREFIX
 from gblend.search.budget import Budget
 from gblend.search.population_based_training import train_population
 from gblend.search.schedulers import make_scheduler

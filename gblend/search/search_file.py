@@ -7,10 +7,10 @@ from typing import Any
 
 from gblend.config.versions import VERSION, VERSION_KEY
 from gblend.errors import InputError
-from gblend.runs.dataset_location import DatasetLocation, write_location
-from gblend.runs.run_files import describe_data_change
-from gblend.runs.same_work import work_changes
-from gblend.runs.starting_weights import WEIGHT_CHECKSUMS
+from gblend.runs.identity.dataset_location import DatasetLocation, write_location
+from gblend.runs.identity.run_files import describe_data_change
+from gblend.runs.identity.same_work import work_changes
+from gblend.runs.identity.starting_weights import WEIGHT_CHECKSUMS
 from gblend.search.cuts import default_rung_fraction
 from gblend.search.recipe_spaces import RECIPE_SPACES
 from gblend.search.search_config import Search

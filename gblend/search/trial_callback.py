@@ -12,7 +12,7 @@ import ray
 from ray import tune
 
 from gblend.process.durations import LINE_EVERY_S, Step, Timer
-from gblend.runs.same_work import code_checksums
+from gblend.runs.identity.same_work import code_checksums
 from gblend.scoring.head_metrics import metric_text
 from gblend.search.budget import Budget
 from gblend.search.near_recipe import UNCUT_TRIALS, with_optimizer_of

@@ -1,13 +1,13 @@
 """Files of a search and its trials. A restarted search continues from them, without any state of Ray Tune.
 
 search.json          the settings and rules of the search (`gblend.search.search_file`)
-data.json            where its dataset is now (`gblend.runs.dataset_location`)
+data.json            where its dataset is now (`gblend.runs.identity.dataset_location`)
 budget.json          the number of its trials, and the time that it has used (`gblend.search.budget`)
 trials/NNNN/         the directory of a trial:
     trial.json       its point, method, settings and seed; written first, and changed only if population based training
                      copies another trial (`gblend.search.population_based_training`)
     reached.json     its objective and cost after every epoch; written by worker 0
-    run/             its run directory (`gblend.runs.run_files`)
+    run/             its run directory (`gblend.runs.identity.run_files`)
     end.json         how it ended, and why it failed; written last
 
 A finished or stopped trial is not changed any more. Other trials continue from the last saved state of their run.
@@ -22,9 +22,9 @@ from gblend.config import TrainConfig
 from gblend.runs.checkpoints import copy_checkpoint
 from gblend.runs.divergence import can_try_again, return_to_last_finite
 from gblend.runs.evaluation_files import DIRECTORY as EVALUATION_DIRECTORY
-from gblend.runs.loggers import LOGS_FILE, TENSORBOARD_DIRECTORY
-from gblend.runs.run_files import delete_ray_directories, identifying_settings
-from gblend.runs.same_work import code_changes, code_checksums, stored_code
+from gblend.runs.identity.run_files import delete_ray_directories, identifying_settings
+from gblend.runs.identity.same_work import code_changes, code_checksums, stored_code
+from gblend.runs.tracking.loggers import LOGS_FILE, TENSORBOARD_DIRECTORY
 from gblend.schemas.run import CHECKPOINT_FILE, CONFIG_FILE, RUN_FILES, STATE_DIRECTORY
 from gblend.search.sampling import Point, plain_value
 from gblend.search.trial_config import TrialConfig
@@ -58,7 +58,7 @@ def begin_trial(
 ) -> None:
     """Write ``trial.json``.
 
-    ``code`` has the trial's `gblend.runs.same_work.code_checksums`.
+    ``code`` has the trial's `gblend.runs.identity.same_work.code_checksums`.
     """
     values = {"number": number, "point": point, **trial_config.to_json(), "seed": seed, "code": code or {}}
     write_json(f"{directory}/{TRIAL_FILE}", values)

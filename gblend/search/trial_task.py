@@ -20,8 +20,8 @@ from gblend.config.settings import settings_to_hash
 from gblend.data.run_data import load_run_data, without_test
 from gblend.methods import Online, RunSpec, needed_runs
 from gblend.networks import distributed
+from gblend.runs.identity.run_files import HOLDOUT_LIMIT
 from gblend.runs.plan import make_plan
-from gblend.runs.run_files import HOLDOUT_LIMIT
 from gblend.runs.runner import Runner
 from gblend.runs.trainer import Trainer
 from gblend.schemas.features import fingerprint_of

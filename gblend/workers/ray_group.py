@@ -29,7 +29,7 @@ from gblend.process.durations import Report
 from gblend.process.node_check import Expectation, call_checked, send_later
 from gblend.process.termination import RunStoppedError
 from gblend.ray_internals import train as internals
-from gblend.runs.run_files import RAY_PREFIX
+from gblend.runs.identity.run_files import RAY_PREFIX
 from gblend.storage.files import delete
 from gblend.workers.attempt import Attempt, expect_worker, new_attempt
 from gblend.workers.group_relay import GroupRelay

@@ -24,11 +24,11 @@ from gblend.process.logs import RUN_NOTES, log_engine
 from gblend.process.machine_limits import is_on_cluster
 from gblend.process.progress import progress
 from gblend.process.system import require_unix
-from gblend.runs.loggers import open_group
+from gblend.runs.identity.run_files import delete_ray_directories
+from gblend.runs.identity.same_work import require_current_code
 from gblend.runs.plan import Plan
 from gblend.runs.progress import BRANCH_EPOCH, with_label
-from gblend.runs.run_files import delete_ray_directories
-from gblend.runs.same_work import require_current_code
+from gblend.runs.tracking.loggers import open_group
 from gblend.schemas.heads import heads_by_task
 from gblend.schemas.run import RunResult
 from gblend.scoring.head_metrics import metric_text

@@ -16,8 +16,8 @@ from gblend.recipes import features
 from gblend.report.run_report import write_report
 from gblend.results.comparison import compare_runs
 from gblend.runs.finished_runs import read_run
+from gblend.runs.identity.run_files import run_settings
 from gblend.runs.plan import make_plan
-from gblend.runs.run_files import run_settings
 from gblend.runs.trained_network import load_trained
 from gblend.search.final_comparison import plan_rows
 from gblend.search.trial_config import TrialConfig

@@ -16,7 +16,7 @@ from gblend.embedding.column import ColumnConfig, add_column
 from gblend.methods import RunSpec
 from gblend.pipelines.dataset import ChangedDatasetError, PreprocessConfig
 from gblend.pipelines.manifest import write_manifest
-from gblend.runs.run_files import finished_run, run_settings
+from gblend.runs.identity.run_files import finished_run, run_settings
 from gblend.storage.dataset_files import read_dataset_info
 from gblend.storage.documents import write_json
 from tests.support.corrected_jobs import AFTER, BEFORE, FEATURES, config, files, read

@@ -22,7 +22,7 @@ from gblend.config.model_config import EncodersConfig
 from gblend.config.transforms_config import TransformsConfig
 from gblend.config.upgrades import former_checksum_in_datasets, former_checksum_in_runs
 from gblend.data.transforms import transform_window
-from gblend.runs.same_work import code_checksums
+from gblend.runs.identity.same_work import code_checksums
 from gblend.schemas.features import STORED_MODALITIES
 from tests.support import edited_labs as jobs
 from tests.support.cases import share
@@ -258,7 +258,7 @@ def test_every_place_that_imports_custom_code_has_an_example():
     folders = [folder for folder in (ROOT / "gblend").iterdir() if folder.is_dir()]
     files = [*(ROOT / "gblend").glob("*.py"), *(file for folder in folders for file in folder.rglob("*.py"))]
     importing = {str(file.relative_to(ROOT / "gblend")) for file in files if imports.search(file.read_text())}
-    of_checksums = {"config/custom_code.py", "runs/same_work.py"}
+    of_checksums = {"config/custom_code.py", "runs/identity/same_work.py"}
     assert importing - of_checksums == {point.imported_by for point in POINTS.values()}
 
 

@@ -4,7 +4,7 @@ import pytest
 
 import gblend as gb
 from gblend.data.run_data import without_test
-from gblend.runs.same_work import code_checksums
+from gblend.runs.identity.same_work import code_checksums
 from gblend.search.search_file import write_search
 from gblend.search.trial_files import (
     RUN_DIRECTORY,

@@ -11,7 +11,7 @@ from typing import Any
 
 import pytest
 
-from gblend.runs.log_service import RECORD_CURVE, STEP_CURVE, ServiceRunIds
+from gblend.runs.tracking.log_service import RECORD_CURVE, STEP_CURVE, ServiceRunIds
 
 COUNTERS = (RECORD_CURVE, STEP_CURVE, "epoch")
 

@@ -16,7 +16,7 @@ from gblend.data.choose_window import Views
 from gblend.errors import InputError, JobError
 from gblend.inference.parquet.upgrades import upgrade_directory, with_current_labels
 from gblend.networks.backbones.identity import checksum_of
-from gblend.runs.same_work import checksum_of_model_code
+from gblend.runs.identity.same_work import checksum_of_model_code
 from gblend.runs.trained_network import TrainedNetwork
 from gblend.storage.documents import read_object, reading, write_json
 from gblend.storage.files import Store

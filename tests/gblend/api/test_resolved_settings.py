@@ -19,8 +19,8 @@ from gblend.data.run_data import load_run_data
 from gblend.jobs.cli import main
 from gblend.methods.own_settings import with_own_settings
 from gblend.networks.model import make_model
+from gblend.runs.identity.run_files import run_settings
 from gblend.runs.memory_count import MemoryCount
-from gblend.runs.run_files import run_settings
 from gblend.schemas import RgbSpec
 from gblend.search.trial_config import write_schedule
 from gblend.storage.documents import write_json

@@ -14,7 +14,7 @@ from gblend.data import run_clips
 from gblend.data.run_data import load_run_data
 from gblend.data.shared_loader import LoaderSettings
 from gblend.data.text_column import TextColumn
-from gblend.runs.run_files import describe_data_change
+from gblend.runs.identity.run_files import describe_data_change
 from gblend.schemas import FeatureSpec, Task
 from gblend.search.trial_task import shared_config
 from tests.support.shards import Clip, write_dataset

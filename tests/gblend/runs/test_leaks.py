@@ -9,7 +9,7 @@ import pytest
 
 import gblend as gb
 from gblend.pipelines.media.digests import Digest
-from gblend.runs.seen_clips import ScoredClips, read_seen, seen_files, write_seen
+from gblend.runs.identity.seen_clips import ScoredClips, read_seen, seen_files, write_seen
 from tests.support.feature_tables import CLASSES, SPLITS, noisy_vectors
 from tests.support.local_search import train_trials_here
 

@@ -12,12 +12,12 @@ from tensorboard.backend.event_processing.event_accumulator import EventAccumula
 import gblend as gb
 from gblend.config import ComputeConfig
 from gblend.methods import RunSpec
-from gblend.runs import loggers
-from gblend.runs.curves import curve_points
 from gblend.runs.finished_runs import read_run
-from gblend.runs.loggers import RunLog, open_group, open_log, require_packages
 from gblend.runs.runner import Runner
 from gblend.runs.step_log import read_steps
+from gblend.runs.tracking import loggers
+from gblend.runs.tracking.curves import curve_points
+from gblend.runs.tracking.loggers import RunLog, open_group, open_log, require_packages
 from tests.support.interrupted_runs import stop_before
 from tests.support.synthetic import estimate, history, step_line
 from tests.support.tiny import tiny_config, tiny_data

@@ -6,8 +6,8 @@ import pytest
 
 from gblend.config import ComputeConfig, OptimConfig
 from gblend.data.run_data import RunData
+from gblend.runs.identity.run_files import OtherRunsError, finished_run
 from gblend.runs.plan import make_plan
-from gblend.runs.run_files import OtherRunsError, finished_run
 from gblend.storage.documents import write_json
 from tests.gblend.data.test_tensor_column import SPEC, run_config
 from tests.support.shards import gradient_clip, write_dataset

@@ -14,8 +14,8 @@ from torch.optim.optimizer import register_optimizer_step_post_hook
 
 import gblend as gb
 from gblend.jobs.cli import main
-from gblend.runs.loggers import RunLog
 from gblend.runs.step_log import StepLog, read_steps
+from gblend.runs.tracking.loggers import RunLog
 from tests.support.feature_tables import noisy_vectors, write_features
 from tests.support.interrupted_runs import assert_same_run, stop_before
 from tests.support.synthetic import step_line

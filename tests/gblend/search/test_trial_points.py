@@ -8,7 +8,7 @@ from dataclasses import replace
 import pytest
 
 from gblend.errors import InputError
-from gblend.runs.same_work import code_checksums
+from gblend.runs.identity.same_work import code_checksums
 from gblend.schemas import Task
 from gblend.search.search_config import SearchOptions
 from gblend.search.trial_files import begin_trial, end_trial, load_trials, trial_directory

@@ -11,7 +11,7 @@ import fsspec
 import pytest
 
 from gblend.config import TrainConfig
-from gblend.runs.run_files import finished_run
+from gblend.runs.identity.run_files import finished_run
 from gblend.storage.documents import read_json, write_json, write_text
 from gblend.storage.files import UNFINISHED, Store, delete, new_directory
 from tests.support.paths import ROOT

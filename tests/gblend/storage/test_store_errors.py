@@ -14,7 +14,7 @@ from gblend.errors import StoreError
 from gblend.pipelines.media.root import MediaRoot
 from gblend.pipelines.settings import PreprocessConfig
 from gblend.runs.checkpoints import CheckpointManager
-from gblend.runs.run_files import finished_run
+from gblend.runs.identity.run_files import finished_run
 from gblend.schemas import FeatureSpec, RgbSpec
 from gblend.schemas.run import HeadScore
 from gblend.scoring.head_outputs import HeadOutputs, load_outputs, save_outputs

@@ -16,7 +16,7 @@ from ray.train.torch import TorchTrainer
 from gblend.config import ComputeConfig
 from gblend.networks import distributed
 from gblend.ray_internals.train import GroupTrainer
-from gblend.runs.run_files import delete_ray_directories
+from gblend.runs.identity.run_files import delete_ray_directories
 from gblend.workers.local_worker import LocalWorker
 from gblend.workers.ray_group import RayGroup
 from gblend.workers.ray_worker import RayWorker

@@ -5,7 +5,7 @@ import secrets
 from collections.abc import Mapping
 from typing import Any
 
-from gblend.runs.log_service import RECORD_CURVE, STEP_CURVE, ServiceRunIds
+from gblend.runs.tracking.log_service import RECORD_CURVE, STEP_CURVE, ServiceRunIds
 from gblend.runs.upgrades import count_wandb_records
 
 

@@ -11,7 +11,7 @@ from collections.abc import Mapping
 from typing import Any
 
 from gblend.config.settings import flatten_settings
-from gblend.runs.log_service import RECORD_CURVE, STEP_CURVE, ServiceRunIds
+from gblend.runs.tracking.log_service import RECORD_CURVE, STEP_CURVE, ServiceRunIds
 
 
 class MLflow:

@@ -10,7 +10,7 @@ from gblend.config.settings import Settings, flatten_settings, setting_differenc
 from gblend.config.upgrades import former_checksum_in_runs
 from gblend.config.versions import BASE_RECIPE, HOLDOUT_LIMIT, VERSION_KEY, unchosen_settings
 from gblend.methods import find_method, is_custom
-from gblend.runs.starting_weights import WEIGHT_CHECKSUMS, compare_weights
+from gblend.runs.identity.starting_weights import WEIGHT_CHECKSUMS, compare_weights
 from gblend.runs.upgrades import FORMER_CODE, former_code_checksums
 from gblend.schemas.features import fingerprint_of
 
@@ -20,7 +20,7 @@ CODE = "code"
 CODE_KEYS = (CODE, *FORMER_CODE)
 
 OF_DATA = ("data", "data_fingerprint", "annotations_file", HOLDOUT_LIMIT)
-"""Keys that `gblend.runs.run_files.describe_data_change` compares, because a dataset is identified by its contents."""
+"""Keys that `gblend.runs.identity.run_files.describe_data_change` compares, because a dataset is identified by its contents."""
 
 
 def code_checksums(config: TrainConfig, method: str) -> dict[str, str]:

@@ -12,9 +12,9 @@ from gblend.config.versions import FITTED_START, VERSION, VERSION_KEY, version_o
 from gblend.data.run_data import RunData
 from gblend.errors import InputError
 from gblend.methods import RunSpec
-from gblend.runs.dataset_location import DatasetLocation, describe_other_dataset, warn_of_replaced_contents
-from gblend.runs.same_work import CODE, code_checksums, work_changes
-from gblend.runs.starting_weights import describe_weights, source_path
+from gblend.runs.identity.dataset_location import DatasetLocation, describe_other_dataset, warn_of_replaced_contents
+from gblend.runs.identity.same_work import CODE, code_checksums, work_changes
+from gblend.runs.identity.starting_weights import describe_weights, source_path
 from gblend.schemas.run import CONFIG_FILE, RESULT_FILE, SEARCH_FILE, RunResult, run_result
 from gblend.scoring.compared_by import as_compared
 from gblend.storage.documents import read_object

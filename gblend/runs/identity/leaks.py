@@ -17,9 +17,9 @@ from gblend.data.stored_clip_dataset import StoredClipDataset
 from gblend.embedding.extractor import run_of
 from gblend.errors import InputError, shorten
 from gblend.pipelines.media.digests import Digest
-from gblend.runs.dataset_location import find_dataset, is_copy_of_dataset
 from gblend.runs.finished_runs import read_run
-from gblend.runs.seen_clips import (
+from gblend.runs.identity.dataset_location import find_dataset, is_copy_of_dataset
+from gblend.runs.identity.seen_clips import (
     Mask,
     Matches,
     ScoredClips,

@@ -1,0 +1,8 @@
+"""What a run was made from: its settings, code, dataset, initial weights and training clips.
+
+run_files.py        the settings that identify a run, and whether a directory holds it
+same_work.py        whether stored work matches the requested work
+dataset_location.py where the dataset of a run is now
+starting_weights.py checksums of initial weights
+seen_clips.py       the clips that a model has trained on; leaks.py has the notes on scores that include them
+"""
