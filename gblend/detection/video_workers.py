@@ -152,7 +152,7 @@ def _predict_on_cluster(
     sources: Sequence[Source], predictor: VideoPredictor, *, step: Step
 ) -> Generator[tuple[Source, VideoPrediction], None, None]:
     """Predict videos in the actors of a cluster, which must be able to read them."""
-    from gblend.workers.embed_workers import spread_rows
+    from gblend.workers.actor_pool import spread_rows
     from gblend.workers.task_expectations import expect_prediction
 
     def to_row(at: int, source: Source) -> dict[str, Any]:

@@ -1,112 +1,27 @@
-"""Embeds or transcribes the shards of a dataset on a Ray cluster. Stored bytes and resuming do not depend on Ray.
+"""Embeds or transcribes the shards of a dataset on a Ray cluster. Stored bytes and resuming do not depend on Ray."""
 
-`spread_rows` runs any step for many rows in a pool of actors, each of which holds a model. There is one actor for each
-GPU, or for each CPU if there are no GPUs. The pool grows with the cluster. If a cluster can add GPU machines, but has
-none yet, the first actor makes the autoscaler start a GPU machine.
-"""
-
-from collections.abc import Callable, Generator, Sequence
+from collections.abc import Generator, Sequence
 from contextlib import closing
-from dataclasses import dataclass, replace
+from dataclasses import replace
 from functools import cached_property
 from typing import Any, Literal, cast
 
-from gblend.config import ComputeConfig
 from gblend.data.embedding_source import SpeechSource
 from gblend.embedding.embed_dataset import EmbedConfig, ShardEmbedder
 from gblend.embedding.finished_dataset import write_column
 from gblend.embedding.transcribe_dataset import ShardTranscriber
 from gblend.errors import GblendError, InputError
-from gblend.pipelines.node_expectations import expect_job
 from gblend.pipelines.ray_rows import (
-    actor_pool,
     attempt_row,
-    count_attempts,
     count_gpus,
-    cpu_nodes_only,
-    make_rows,
-    take_results,
 )
-from gblend.process.machine_limits import can_add_nodes, cpu_limit, read_node_limits
-from gblend.process.node_check import Expectation, checked_actor, node_name
+from gblend.process.machine_limits import cpu_limit
+from gblend.process.node_check import node_name
 from gblend.schemas.layout import ShardDone
 from gblend.storage.outputs import claim_of
-from gblend.workers.placement import Resources, accelerator_of, count_fitting_workers, require_accelerator
-from gblend.workers.resources import cluster_nodes, this_node
+from gblend.workers.actor_pool import spread_rows
+from gblend.workers.resources import this_node
 from gblend.workers.task_expectations import expect_models
-
-WORKER_BYTES = 2 * 1024**3
-"""Memory for a worker without a GPU: a model, and a batch of frames in it."""
-
-
-@dataclass(frozen=True, kw_only=True, slots=True)
-class GpuPlaces:
-    """The actors with a GPU that a cluster has room for."""
-
-    nodes: list[Resources]
-    """The present nodes on which one fits."""
-    now: int
-    most: int
-    """Their number after the cluster has grown."""
-    of_type: dict[str, float]
-    """The resource that keeps an actor on the wanted type of GPU; empty for any type."""
-
-
-def find_gpu_places(actor: Resources, accelerator_type: str | None, *, most: int, is_required: bool) -> GpuPlaces:
-    """Return the places for up to ``most`` actors with these resources. Having none may be an `InputError`."""
-    compute = ComputeConfig(gpus_per_worker=1.0, accelerator_type=accelerator_type)
-    nodes, limits, grows, of_type = cluster_nodes(), read_node_limits(), can_add_nodes(), accelerator_of(compute)
-    if not grows:
-        require_accelerator(nodes, compute)
-    actor = {**actor, **of_type}
-    now = count_fitting_workers(nodes, actor)
-    # On Kubernetes, the limits are unknown, so GPUs are only waited for if the user wants them.
-    unknown = most if grows and is_required else 0
-    most = min(most, max(now, unknown if limits is None else limits.gpus))
-    if is_required and not most:
-        raise InputError("device cuda: the cluster has no such GPU; leave --device out")
-    nodes = [node for node in nodes if count_fitting_workers([node], actor)]
-    return GpuPlaces(nodes=nodes, now=now, most=most, of_type=of_type)
-
-
-def spread_rows(
-    rows: Sequence[dict[str, Any]],
-    worker: type,
-    make_arguments: Callable[[Literal["cpu", "cuda"], Any], tuple[Any, ...]],
-    *,
-    device: Literal["auto", "cpu", "cuda"],
-    accelerator_type: str | None = None,
-    expectations: Sequence[Expectation] = (),
-) -> Generator[dict[str, Any], None, None]:
-    """Yield the result for each row, as soon as it is ready.
-
-    Closing the generator ends the workers. ``worker`` is the class of the actors, each of which is called with a row
-    and returns a result row. ``make_arguments`` gets the device of the actors and the actor that counts attempts
-    (`gblend.pipelines.ray_rows.attempt_row`), and returns the arguments of ``worker``. The device auto takes GPUs if
-    the cluster has some, or can add some; with ``accelerator_type``, it must have such GPUs. Each node must meet the
-    ``expectations``, besides those of every job.
-    """
-    if not rows:
-        return
-    is_required = device == "cuda" or accelerator_type is not None
-    gpus = find_gpu_places({"GPU": 1.0, "CPU": 1.0}, accelerator_type, most=len(rows), is_required=is_required)
-    on_gpus, places, most = device != "cpu" and gpus.most > 0, gpus.now, gpus.most
-    if not on_gpus:
-        places = count_fitting_workers(cluster_nodes(), {"CPU": 1.0, "memory": float(WORKER_BYTES)})
-        limits, unknown = read_node_limits(), len(rows) if can_add_nodes() else 0
-        most = unknown if limits is None else limits.cpus
-    attempts = count_attempts()
-    arguments = make_arguments("cuda" if on_gpus else "cpu", attempts)
-    selector = None if on_gpus else cpu_nodes_only()
-    results = make_rows(rows, label_selector=selector).flat_map(
-        checked_actor(worker, *arguments, expectations=[*expect_job(), *expectations]),
-        compute=actor_pool(places, most=min(max(places, most), len(rows))),
-        num_gpus=1 if on_gpus else None,  # Ray Data adds a CPU.
-        resources=gpus.of_type,
-        label_selector=selector,
-    )
-    yield from take_results(results, steps=[("GPU" if on_gpus else "CPU", attempts)], gpu_type=gpus.of_type)
-
 
 Embedder = ShardEmbedder | ShardTranscriber
 

@@ -56,7 +56,7 @@ from gblend.process.logs import handle_log
 from gblend.process.machine_limits import can_add_nodes, cpu_limit, read_node_limits
 from gblend.process.node_check import checked_actor, checked_task, node_name
 from gblend.runs.trained_network import TrainedNetwork
-from gblend.workers.embed_workers import find_gpu_places
+from gblend.workers.actor_pool import find_gpu_places
 from gblend.workers.gpu_choice import MAX_LOADERS
 from gblend.workers.placement import Resources
 from gblend.workers.resources import this_node

@@ -249,7 +249,7 @@ def _write_in_actors(
 ) -> Generator[tuple[Part, Counter[str]], None, None]:
     """Let actors decode, predict and write whole parts: on CPUs, or on GPUs that the decoders need for flow."""
     # Only here, because Ray takes a second to load.
-    from gblend.workers.embed_workers import spread_rows
+    from gblend.workers.actor_pool import spread_rows
     from gblend.workers.task_expectations import expect_prediction
 
     def arguments(device: Literal["cpu", "cuda"], attempts: Any) -> tuple[Any, ...]:

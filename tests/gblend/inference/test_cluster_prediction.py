@@ -11,7 +11,7 @@ from gblend.inference.parquet.decoding_tasks import plan_tasks
 from gblend.inference.parquet.ray_gpus import _complete_parts, attempt_files, decoding_nodes
 from gblend.pipelines.media.root import MediaRoot
 from gblend.pipelines.ray_rows import MAX_ATTEMPTS, count_attempts
-from gblend.workers.embed_workers import spread_rows
+from gblend.workers.actor_pool import spread_rows
 from tests.support.cases import examples
 
 
