@@ -1,8 +1,8 @@
 """A trained model as an ONNX file, for programs without PyTorch.
 
-The graph is that of `gblend.inference.export.clip_classifier.ClipClassifier`, preprocessing included. Its inputs are the
-modalities and one mask for each, and its outputs are the probabilities by head and by predictor. The metadata of the
-file are JSON texts that describe them. A run on embeddings has the embeddings as its inputs.
+The graph is a `gblend.ClipClassifier`, preprocessing included. Its inputs are the modalities and one mask for each,
+and its outputs are the probabilities by head and by predictor. The metadata of the file are JSON texts that describe
+them. A run on embeddings has the embeddings as its inputs.
 """
 
 import json

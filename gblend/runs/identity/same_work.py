@@ -20,7 +20,7 @@ CODE = "code"
 CODE_KEYS = (CODE, *FORMER_CODE)
 
 OF_DATA = ("data", "data_fingerprint", "annotations_file", HOLDOUT_LIMIT)
-"""Keys that `gblend.runs.identity.run_files.describe_data_change` compares, because a dataset is identified by its contents."""
+"""Keys that `run_files.describe_data_change` compares, because a dataset is identified by its contents."""
 
 
 def code_checksums(config: TrainConfig, method: str) -> dict[str, str]:
