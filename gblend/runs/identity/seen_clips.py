@@ -9,7 +9,7 @@ about 5 bytes per key, and a clip has two or three keys. Among two million clips
 
 import json
 import posixpath
-from collections.abc import Iterable, Mapping, Sequence
+from collections.abc import Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
 from hashlib import sha256
 
@@ -34,7 +34,9 @@ ABSENT = -1
 """Stands for the key of a tensor that a clip lacks."""
 
 MAX_COPIES = 4
-"""If more clips have the same tensors, these describe a category, and the clips are no copies of each other."""
+MAX_CATEGORY_VALUES = 7
+"""Clips with equal tensors are copies, unless there are more than `MAX_COPIES` of them and the tensors have at most
+this many distinct values, as one-hot codes and ratings do."""
 
 Mask = Bool[np.ndarray, " _clips"]
 Keys = Int64[np.ndarray, " _clips"]
@@ -188,7 +190,21 @@ def copies_of_tensors(clips: StoredClipDataset) -> Int64[np.ndarray, " clips"]:
     keys = _stored_tensor_keys(clips, list(clips.columns))
     _, firsts, sets, sizes = np.unique(keys, axis=0, return_index=True, return_inverse=True, return_counts=True)
     sets = sets.reshape(-1)
-    return np.where(sizes[sets] <= MAX_COPIES, firsts[sets], np.arange(len(keys)))
+    is_category = _are_categories(clips, list(clips.columns), firsts=firsts, counts=sizes)
+    return np.where(is_category[sets], np.arange(len(keys)), firsts[sets])
+
+
+def _are_categories(clips: StoredClipDataset, modalities: Sequence[str], *, firsts: Keys, counts: Keys) -> Mask:
+    """Return which sets of equal clips only share a category, given the first clip and the size of each set."""
+    is_category = counts > MAX_COPIES
+    frequent = np.flatnonzero(is_category)
+    values: list[set[float]] = [set() for _ in frequent]
+    if len(frequent):
+        for _, rows, tensors in _stored_tensors(clips.with_index(clips.index.take(firsts[frequent])), modalities):
+            for row, tensor in zip(rows.tolist(), tensors, strict=True):
+                values[row].update(np.unique(tensor)[: MAX_CATEGORY_VALUES + 1].tolist())
+    is_category[frequent] = [len(distinct) <= MAX_CATEGORY_VALUES for distinct in values]
+    return is_category
 
 
 def seen_files(files: Mapping[str, Digest], *, run: str = "") -> SeenClips:
@@ -205,7 +221,9 @@ def seen_files(files: Mapping[str, Digest], *, run: str = "") -> SeenClips:
 
 def seen_in_training(data: RunData, refit_splits: Sequence[str]) -> SeenClips:
     """Describe the clips that a run on these data sees."""
-    train, heldout, val = data.train, data.heldout, data.splits.get("val")
+    train = data.train
+    heldout = data.heldout
+    val = data.splits.get("val")
     refitted = [data.splits[name] for name in refit_splits if name in data.splits]
     if data.inputs is None or not isinstance(train, StoredClipDataset) or not isinstance(heldout, StoredClipDataset):
         return SeenClips(is_known=False)
@@ -221,8 +239,10 @@ def seen_in_training(data: RunData, refit_splits: Sequence[str]) -> SeenClips:
     reads_media = has_media and data.inputs.not_in_videos != data.inputs.modalities
     tensors = [] if reads_media else list(data.inputs.columns)
     if tensors:
-        rows, copies = np.unique(_stored_tensor_keys(clips, tensors), axis=0, return_counts=True)
-        keys = np.concatenate([rows, rows[copies > MAX_COPIES]])  # A repeated key identifies no clip.
+        all_rows = _stored_tensor_keys(clips, tensors)
+        rows, firsts, counts = np.unique(all_rows, axis=0, return_index=True, return_counts=True)
+        is_category = _are_categories(clips, tensors, firsts=firsts, counts=counts)
+        keys = np.concatenate([rows, rows[is_category]])  # A repeated key identifies no clip.
         parts.append(keys[keys != ABSENT])
 
     if not refit_splits and not data.trains_on_heldout:
@@ -246,22 +266,29 @@ def _keys(kind: str, values: Iterable[str] | Iterable[bytes]) -> Int64[np.ndarra
 
 
 def _stored_tensor_keys(clips: StoredClipDataset, modalities: Sequence[str]) -> Int64[np.ndarray, "clips modalities"]:
-    """Hash the stored values shard by shard, which is much faster than reading each clip."""
+    keys = np.full((len(clips.index), len(modalities)), ABSENT)
+    for name, rows, tensors in _stored_tensors(clips, modalities):
+        keys[rows, modalities.index(name)] = _keys(f"tensor {name}", (tensor.tobytes() for tensor in tensors))
+    return keys
+
+
+def _stored_tensors(
+    clips: StoredClipDataset, modalities: Sequence[str]
+) -> Iterator[tuple[str, np.ndarray, list[np.ndarray]]]:
+    """Yield a modality, positions of clips and their values, shard by shard, which is much faster than clip by clip."""
     index = clips.index
-    keys = np.full((len(index), len(modalities)), ABSENT)
     shards = index.shards.codes()
     order = np.argsort(shards, kind="stable")
     for of_shard in np.split(order, np.flatnonzero(np.diff(shards[order])) + 1):
-        for position, name in enumerate(modalities):
+        for name in modalities:
             present = of_shard[index.present[name][of_shard]]
             if not len(present):
                 continue
             table = clips.reader.files.read_table(index.shards[int(present[0])], feature_file(name))
             column = table["values"].combine_chunks()
-            values, starts = column.values.to_numpy(), column.offsets.to_numpy()
-            rows = (values[starts[row] : starts[row + 1]].tobytes() for row in index.rows[present].tolist())
-            keys[present, position] = _keys(f"tensor {name}", rows)
-    return keys
+            values = column.values.to_numpy()
+            starts = column.offsets.to_numpy()
+            yield name, present, [values[starts[row] : starts[row + 1]] for row in index.rows[present].tolist()]
 
 
 def write_seen(path: str, runs: Sequence[SeenClips]) -> None:

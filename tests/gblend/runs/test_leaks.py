@@ -9,7 +9,7 @@ import pytest
 
 import gblend as gb
 from gblend.pipelines.media.digests import Digest
-from gblend.runs.identity.seen_clips import ScoredClips, read_seen, seen_files, write_seen
+from gblend.runs.identity.seen_clips import ScoredClips, copies_of_tensors, read_seen, seen_files, write_seen
 from tests.support.feature_tables import CLASSES, SPLITS, noisy_vectors
 from tests.support.local_search import train_trials_here
 
@@ -71,6 +71,14 @@ def test_arrays_are_known_by_their_values_and_not_by_row_numbers_or_categories()
     gb.fit(categories, SHORT, init=run, out="tuned")
     assert "trained on" not in words("tuned/result.json")
     assert "copies" not in words("tuned/result.json")
+
+
+def test_oversampled_rows_are_copies_however_often_they_occur():
+    originals = np.arange(len(CLASSES)) % 12  # Ten copies of each are in train.
+    data = gb.Dataset.from_arrays({"a": noisy_vectors(8, seed=0)[originals]}, CLASSES, splits=SPLITS, out="data")
+    run = gb.fit(data, SHORT, out="run")
+    assert "60 of the 60 test clips" in words("run/result.json")
+    assert copies_of_tensors(gb.load_run_data(data.path, run.config).train).max() == 11
 
 
 def test_a_source_of_an_earlier_release_is_checked_by_its_dataset_or_called_unknown():
