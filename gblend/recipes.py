@@ -44,7 +44,7 @@ def demo() -> TrainConfig:
 
 UNTIL_LEARNED = {"epochs": 40, "patience": 8}
 """Settings with which `small_cpu` and `demo` train a final model. Their default epochs are for quick comparisons,
-and more epochs gain much (docs/results.md)."""
+and often end before val stops improving."""
 
 
 def features() -> TrainConfig:

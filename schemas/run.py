@@ -244,10 +244,12 @@ class RunResult:
     """Scores of the predictors on the same splits; None for a model with a single head."""
     kept_epoch: int | None = None
     """Best epoch, whose parameters were kept, with ``patience`` or the method ``early-stop``. None: the last one.
-    With fitted heads, it may be 0, and it is 0 in any run whose last epoch is worse on val."""
+    With fitted heads, it may be 0 in any run (``keep_epoch_0``)."""
     needed_modalities: tuple[str, ...] = ()
-    """With ``missing`` zero, the modalities that the fused head has not learned to do without. For a clip that lacks
-    one, the heads of its other modalities predict instead, if the run has trained them. Empty up to 0.7.0."""
+    """With ``missing`` zero, the modalities that the fused head has not learned to do without. Empty up to 0.7.0."""
+    stand_in_without: tuple[str, ...] = ()
+    """For a clip that lacks one of these modalities, the heads of its other modalities replace the fused head, if the
+    run has trained them (``stand_in``). In 0.8.0, these were all needed modalities."""
     unlabelled_clips: dict[str, int] = field(default_factory=dict)
     """Per split, number of clips left out because no task has a label for them."""
     untrained_classes: dict[str, int] = field(default_factory=dict)
@@ -327,7 +329,8 @@ def run_result(values: dict[str, Any]) -> RunResult:
     """Create a `RunResult` from JSON values."""
     predictions = values.get("predictions")
     if predictions:
-        scores, ranking = _read_splits(predictions["scores"]), tuple(predictions["ranking"])
+        scores = _read_splits(predictions["scores"])
+        ranking = tuple(predictions["ranking"])
         predictions = PredictionScores(**{**predictions, "scores": scores, "ranking": ranking})
     return RunResult(
         **{
@@ -336,6 +339,7 @@ def run_result(values: dict[str, Any]) -> RunResult:
             "earlier_workers": tuple(values.get("earlier_workers", ())),
             "environments": tuple(values.get("environments", ())),
             "needed_modalities": tuple(values.get("needed_modalities", ())),
+            "stand_in_without": tuple(values.get("stand_in_without", values.get("needed_modalities", ()))),
             "notes": tuple(values.get("notes", ())),
             "scores": _read_splits(values["scores"]),
             "predictions": predictions,

@@ -6,7 +6,6 @@ from typing import Any
 from gblend.config import TrainConfig
 from gblend.config.origins import Origin, TracedConfig
 from gblend.config.settings import to_flags
-from gblend.config.versions import FITTED_START, VERSION_KEY
 from gblend.errors import InputError
 from gblend.networks.backbones.audio_from_transformers import longest_audio_s
 from gblend.networks.backbones.encoder import fewest_frames
@@ -19,10 +18,11 @@ FRAMES, MEL_FRAMES = "input.frames", "input.mel_frames"
 
 def with_windows_of_encoders(traced: TracedConfig, begun: dict[str, Any], features: FeatureSpec) -> TracedConfig:
     """Fill in the number of frames and the length of the audio, where the recipe's do not suit an encoder."""
-    if begun and begun[VERSION_KEY] < FITTED_START:
+    if traced.config.default_windows == "recipe":
         return traced
     for modality in traced.config.model.encoders.pretrained():
-        name, path = MEL_FRAMES if modality == "waveform" else FRAMES, traced.config.model.encoders.paths()[modality]
+        name = MEL_FRAMES if modality == "waveform" else FRAMES
+        path = traced.config.model.encoders.paths()[modality]
         is_of_recipe = traced.is_open(f"model.encoders.{modality}")  # It suits the recipe's windows.
         if is_of_recipe or traced.origin(name) not in (Origin.DEFAULT, Origin.ENCODER):
             continue

@@ -10,12 +10,12 @@ reached an accuracy of 0.21 to 0.24 with global pooling (chance is 0.17) and 0.3
 import math
 from collections.abc import Iterable
 from dataclasses import dataclass, field, fields
-from typing import Any, Literal, get_args
+from typing import Any, Literal, LiteralString, get_args
 
 from gblend.config.roles import Role, names_with, roles
 from gblend.errors import InputError
 from gblend.schemas import MODALITIES
-from gblend.schemas.checks import require, require_choices
+from gblend.schemas.checks import require, require_choices, require_one_of
 from gblend.schemas.features import STORED_MODALITIES
 from gblend.storage.urls import check_url, hide_signature
 
@@ -239,8 +239,15 @@ class ModelConfig:
     )
     """``regression`` fits the last layer of every head on the frozen encoders before the first step, also of a loaded
     head. A ``random`` head distorts pre-trained features while it learns (Kumar et al., ICLR 2022).
-    With fitted heads, pre-trained encoders keep their BatchNorm statistics, and a run never ends below epoch 0 on val.
+    With fitted heads, pre-trained encoders keep their BatchNorm statistics; see also ``keep_epoch_0``.
     """
+    # tyro makes no flag of this type.
+    fitted_features: LiteralString = field(default="eval", metadata=roles(Role.RULE | Role.SHARED | Role.NOT_INHERITED))
+    """``eval``: fitted heads train on the features of eval mode, on which they were fitted, and read the mean features
+    for a missing modality. ``train`` is for work that began before 0.8.0."""
+    block_order: LiteralString = field(default="forward", metadata=roles(Role.RULE | Role.SHARED | Role.NOT_INHERITED))
+    """``forward``: the last blocks of an encoder are the last in its forward pass.
+    ``registered``, the order of its modules, is for work that began before 0.8.0."""
 
     def __post_init__(self) -> None:
         positive = ("visual_width", "visual_grid", "audio_width", "tensor_width", "fused_hidden")
@@ -278,6 +285,8 @@ class ModelConfig:
         is_dropout = len(self.tensor_dropout) == 2 and all(0.0 <= rate < 1.0 for rate in self.tensor_dropout)
         require(is_dropout, "model.tensor_dropout", "two numbers in [0, 1)", list(self.tensor_dropout))
         require_choices(self, "model.")
+        require_one_of("model.fitted_features", self.fitted_features, ("eval", "train"))
+        require_one_of("model.block_order", self.block_order, ("forward", "registered"))
         is_fusion = isinstance(self.fusion, str) and (self.fusion in get_args(Fusion) or ":" in self.fusion)
         require(
             is_fusion, "model.fusion", f"one of {', '.join(get_args(Fusion))}, or module:callable", repr(self.fusion)
@@ -317,6 +326,11 @@ class ModelConfig:
             return self.encoders.applies_to == "loaded"
         is_set = any(getattr(self.encoders, name) != getattr(EncodersConfig(), name) for name in FINE_TUNING)
         return is_set and bool(self.weight_files()) and not self.encoders.pretrained()
+
+    @property
+    def has_fitted_start(self) -> bool:
+        """Whether the heads are fitted before the first step, on the features that this step sees."""
+        return self.head_init == "regression" and self.fitted_features == "eval"
 
     @property
     def stem_pooling(self) -> Literal["max", "none"]:

@@ -44,6 +44,8 @@ class Role(Flag):
     """The setting names initial weights, which a run identifies by their contents."""
     NOT_INHERITED = auto()
     """The setting is not inherited from a source run, for another reason."""
+    RULE = auto()
+    """The setting controls an automatic rule. Before version 7, the version of a run decided it."""
 
 
 def roles(declared: Role) -> dict[type, Role]:

@@ -24,6 +24,7 @@ from gblend.config.dotted_names import Settings, checked_name, setting_names, wi
 from gblend.config.roles import Role, names_with
 from gblend.config.train_config import Auto, TrainConfig
 from gblend.errors import InputError
+from gblend.schemas.features import STORED_MODALITIES
 from gblend.storage.urls import hide_signature
 
 
@@ -68,15 +69,40 @@ def with_defaults(settings: Settings, defaults: Settings | None = None) -> dict[
 LATER_SETTINGS = names_with(TrainConfig, Role.LATER, whole_sections=True)
 """Settings that were added after names of directories had been made from hashes of all settings."""
 
+RULES = names_with(TrainConfig, Role.RULE)
+
+RULES_WITHOUT_FLAG = ("default_windows", "model.fitted_features", "model.block_order")
+"""Only work of earlier releases has other values than their defaults."""
+
+
+def idle_rules(settings: Settings) -> set[str]:
+    """Return the `RULES` that cannot change a run with these complete, nested settings.
+
+    >>> set(RULES) - idle_rules(TrainConfig(name="doc", missing="zero").to_json())
+    {'stand_in'}
+    """
+    model = settings["model"]
+    idle = {"default_windows"}  # The windows that it has chosen are settings themselves.
+    if settings["missing"] != "zero" or settings["modality_dropout"] > 0:
+        idle.add("stand_in")
+    if model["head_init"] != "regression":
+        idle |= {"keep_epoch_0", "model.fitted_features"}
+    if not any(model["encoders"][name] for name in (*STORED_MODALITIES, "other")):
+        idle.add("model.block_order")
+    return idle
+
 
 def settings_to_hash(config: TrainConfig) -> dict[str, Any]:
-    """Return the nested settings without the `LATER_SETTINGS` that have their defaults, so that hashes stay stable."""
+    """Return the nested settings without the `LATER_SETTINGS` that have their defaults, so that hashes stay stable.
+
+    The `RULES` are left out too: all runs in a directory share them, also if they have former values.
+    """
     settings = config.to_json()
     del settings["base_recipe"]
     del settings["loss"]["multi_label"]  # All runs in a directory have the same value, which was "mean" before it.
     del settings["blend"]["rivals"]  # Likewise.
-    for name in LATER_SETTINGS:
-        if attrgetter(name)(config) == attrgetter(name)(TrainConfig(name="")):
+    for name in (*LATER_SETTINGS, *RULES):
+        if name in RULES or attrgetter(name)(config) == attrgetter(name)(TrainConfig(name="")):
             *sections, field = name.split(".")
             del reduce(getitem, sections, settings)[field]
     return settings
@@ -88,7 +114,9 @@ def differing_settings(runs: Sequence[Settings]) -> list[str]:
     >>> differing_settings([{"epochs": 3, "optim": {"name": "sgd"}}, {"epochs": 4, "optim": {"clip_norm": None}}])
     ['epochs']
     """
-    first, *others = map(with_defaults, runs)
+    complete = [with_defaults(run) for run in runs]
+    idle = set.intersection(*map(idle_rules, complete))
+    first, *others = [nest_settings(run | dict.fromkeys(idle)) for run in complete]
     names = sorted({*first, *(name for other in others for name in other)})
     return [name for name in names if any(other.get(name) != first.get(name) for other in others)]
 

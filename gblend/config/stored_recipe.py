@@ -4,7 +4,7 @@ import os
 from collections.abc import Callable, Mapping
 from dataclasses import dataclass
 
-from gblend.config.settings import flatten_settings
+from gblend.config.settings import RULES, flatten_settings
 from gblend.config.train_config import TrainConfig
 from gblend.config.versions import BASE_RECIPE, VERSION, VERSION_KEY, upgrade_settings
 from gblend.errors import InputError
@@ -56,12 +56,17 @@ def read_recipe(path: str, recipes: Mapping[str, Callable[[], TrainConfig]]) -> 
         is_of_run = "data_fingerprint" in stored
         versioned = stored if is_of_run else {VERSION_KEY: VERSION, **stored}
         settings = upgrade_settings(versioned, has_multi_label=True)
-        method, seed, base = settings.pop("method", None), settings.pop("seed", None), str(settings[BASE_RECIPE])
+        method = settings.pop("method", None)
+        seed = settings.pop("seed", None)
+        base = str(settings[BASE_RECIPE])
         require(isinstance(method, str | None), "method", "the name of a method", repr(method))
         require(seed is None or type(seed) is int, "seed", "a whole number", repr(seed))
         # What an earlier release lacked had the default of its field. Since version 5, the upgrade names those.
         start = recipes[base]() if base in recipes and settings[VERSION_KEY] >= 5 else TrainConfig(name="")
         changes = flatten_settings({name: value for name, value in settings.items() if name not in OF_ONE_RUN})
+        # A new run gets today's rules, unless the file names others.
+        changes = {name: value for name, value in changes.items() if name not in RULES}
+        changes |= {name: value for name, value in flatten_settings(stored).items() if name in RULES}
         return StoredRecipe(config=start.with_settings(changes), method=method, seed=seed, is_of_run=is_of_run)
     except InputError as error:
         raise InputError(f"{file}: {error}") from None

@@ -242,6 +242,11 @@ class TrainConfig:
     """End a run after this number of epochs without a better score on val, and keep its best epoch.
     ``epochs`` is then the limit, and the learning rate falls as if the run reached it.
     0 trains all epochs and keeps the last one."""
+    keep_epoch_0: Literal["if-better", "never", "always"] = field(
+        default="if-better", metadata=roles(Role.RULE | Role.SHARED)
+    )
+    """With ``model.head_init regression``: whether a run ends with the fitted heads of epoch 0, without its training.
+    ``if-better``: if they score higher on val than the epoch that the run would keep otherwise."""
     batch_size: int = 32
     """Clips per step, over all workers together."""
     sampling: Literal["uniform", "balanced"] = field(default="uniform", metadata=roles(Role.LATER | Role.SAMPLING))
@@ -262,6 +267,14 @@ class TrainConfig:
     modality_dropout: float = field(default=0.0, metadata=roles(Role.SAMPLING))
     """Fraction of the training clips for which one random modality is hidden from the fused head.
     So it also learns to predict for clips that lack one. The heads of the modalities see all clips."""
+    stand_in: Literal["if-better", "never", "always"] = field(
+        default="if-better", metadata=roles(Role.RULE | Role.SHARED)
+    )
+    """With ``missing zero``: whether the unimodal heads replace the fused head for a clip without a modality that over
+    90 % of the training clips have. ``if-better``: if they beat it on the holdout clips with that modality hidden."""
+    default_windows: LiteralString = field(default="encoders", metadata=roles(Role.RULE | Role.SHARED))
+    """``encoders``: the number of frames and the length of the audio suit the pre-trained encoders, unless you set
+    them. ``recipe`` is for work that began before 0.8.0."""
     input: InputConfig = field(default_factory=InputConfig, metadata=roles(Role.CLIPS | Role.NETWORK))
     """Windows that the model sees."""
     model: ModelConfig = field(default_factory=ModelConfig, metadata=roles(Role.NETWORK))
@@ -298,6 +311,7 @@ class TrainConfig:
         require(0 <= self.modality_dropout < 1, "modality_dropout", "at least 0 and below 1", self.modality_dropout)
         require(not self.fold or 0 < self.fold.find("=") < len(self.fold) - 1, "fold", "COLUMN=VALUE", repr(self.fold))
         require_choices(self, "")
+        require_one_of("default_windows", self.default_windows, ("encoders", "recipe"))
         if self.sampling == "balanced" and self.loss.class_weights == "balanced":
             raise InputError(
                 "sampling and loss.class_weights are both balanced, so rare classes would count far more than "

@@ -10,7 +10,8 @@
         ``blend.encoder_rates`` also applies above the fusion ``mid``
     6   fitted heads keep their features in training, and their model may be the one that a run keeps; the forward pass
         decides the last blocks; windows suit the encoders; other heads stand in for a fused head that lacks a modality
-    7   ``small-cpu`` and ``demo`` have another fused head, and a wider encoder of log-mel
+    7   ``small-cpu`` and ``demo`` have another fused head, and a wider encoder of log-mel; the rules of
+        version 6 are settings, and other heads stand in only if they beat the fused head
 
 When a default changes what is trained, raise `VERSION` and add the former value to `former_defaults`.
 """
@@ -23,9 +24,6 @@ from gblend.errors import InputError
 from gblend.storage.urls import without_signatures
 
 VERSION = 7
-
-FITTED_START = 6
-"""First version with the changes that are listed for it above. No setting has their former behavior."""
 
 VERSION_KEY = "settings_version"
 
@@ -64,6 +62,22 @@ SMALL_MODEL_OF_VERSION_6 = {
 SAME_MODEL = ("features", "pretrained", "paper-r3d50", "ogm-resnet18")
 """Recipes that version 7 has not changed. Any other name may hide ``small-cpu``."""
 
+RULES_OF_VERSION_5 = {
+    "keep_epoch_0": "never",
+    "stand_in": "never",
+    "default_windows": "recipe",
+    "model.fitted_features": "train",
+    "model.block_order": "registered",
+}
+
+RULES_OF_VERSION_6 = {
+    "keep_epoch_0": "if-better",
+    "stand_in": "always",
+    "default_windows": "encoders",
+    "model.fitted_features": "eval",
+    "model.block_order": "forward",
+}
+
 
 def version_of(stored: Settings) -> int:
     """Return the version of complete stored settings. Versions 1 and 2 wrote no number, and differ in their keys.
@@ -80,10 +94,11 @@ def version_of(stored: Settings) -> int:
 
 
 def former_defaults(version: int, *, recipe: str, has_multi_label: bool) -> dict[str, Any]:
-    """Return the settings, by dotted name, that a recipe had in a version and no longer has.
+    """Return, by dotted name, the defaults of a version that a recipe no longer has, and its automatic rules.
 
-    >>> former_defaults(2, recipe="features", has_multi_label=True)
-    {'loss.multi_label': 'mean', 'blend.rivals': 'former'}
+    >>> former = former_defaults(2, recipe="features", has_multi_label=True)
+    >>> former["loss.multi_label"], former["stand_in"]
+    ('mean', 'never')
     """
     former: dict[str, Any] = {}
     if version < 2:
@@ -94,7 +109,14 @@ def former_defaults(version: int, *, recipe: str, has_multi_label: bool) -> dict
         former[RIVALS] = "former"
     if version < 5 and recipe not in SAME_POOLING:
         former[POOLING] = "auto"
-    return former | former_model(version, recipe=recipe)
+    return former | former_rules(version) | former_model(version, recipe=recipe)
+
+
+def former_rules(version: int) -> dict[str, Any]:
+    """Return the part of `former_defaults` that controls automatic rules. Work of that version had no other values."""
+    if version >= 7:
+        return {}
+    return dict(RULES_OF_VERSION_6 if version == 6 else RULES_OF_VERSION_5)
 
 
 def former_model(version: int, *, recipe: str) -> dict[str, Any]:
@@ -111,7 +133,8 @@ def upgrade_settings(stored: Settings, *, has_multi_label: bool) -> dict[str, An
     >>> upgraded["blend"], upgraded["base_recipe"], upgraded["settings_version"]
     ({'holdout_max_clips': 0, 'rivals': 'former'}, 'demo', 1)
     """
-    version, upgraded = version_of(stored), nest_settings(stored)
+    version = version_of(stored)
+    upgraded = nest_settings(stored)
     flat = flatten_settings(stored)
     recipe = upgraded.setdefault(BASE_RECIPE, flat.get("name", ""))
     former = former_defaults(version, recipe=recipe, has_multi_label=has_multi_label)
@@ -120,7 +143,7 @@ def upgrade_settings(stored: Settings, *, has_multi_label: bool) -> dict[str, An
     for name in ("model.visual_weights", "model.audio_weights"):  # Earlier releases stored the signatures of links.
         if isinstance(flat.get(name), str):
             implied[name] = without_signatures(flat[name])
-    return nest_settings({**upgraded, **implied, VERSION_KEY: version})
+    return nest_settings({**upgraded, **implied, **former_rules(version), VERSION_KEY: version})
 
 
 def unchosen_settings(stored: Settings) -> dict[str, Any]:

@@ -13,6 +13,7 @@ any other fusion, and its gradient reaches no other modality. Other fusions have
 import copy
 from collections.abc import Callable, Collection, Iterator, Mapping
 from contextlib import AbstractContextManager, contextmanager, nullcontext
+from dataclasses import replace
 from typing import Any, cast
 
 import torch
@@ -21,7 +22,8 @@ from torch._functorch import config as aot_autograd_config
 
 from gblend.config import EncodersConfig, ModelConfig
 from gblend.config.model_config import FINE_TUNING
-from gblend.config.versions import FITTED_START, VERSION
+from gblend.config.settings import nest_settings
+from gblend.config.versions import VERSION, former_rules
 from gblend.errors import InputError
 from gblend.networks.backbones.encoder import (
     AS_MEASURED,
@@ -177,10 +179,14 @@ class BlendModel(nn.Module):
         """Whether `keep_measured_features` applies to an encoder."""
         return any(hasattr(encoder, AS_MEASURED) for encoder in self.encoders.values())
 
-    def let_heads_stand_in(self, without: Collection[str], *, untrained: Collection[str] = ()) -> None:
-        """Set ``stand_in_without``, if every modality has a head and none of these is among the ``untrained`` heads."""
+    def can_stand_in(self, untrained: Collection[str] = ()) -> bool:
+        """Return whether there is a fused head, and every modality has a head that is not among the ``untrained``."""
         trained = set(self.heads) - {branch_of(head) for head in untrained}
-        self.stand_in_without = tuple(without) if FUSED in self.heads and trained >= set(self.encoders) else ()
+        return FUSED in self.heads and trained >= set(self.encoders)
+
+    def let_heads_stand_in(self, without: Collection[str], *, untrained: Collection[str] = ()) -> None:
+        """Set ``stand_in_without``, if the heads `can_stand_in`."""
+        self.stand_in_without = tuple(without) if self.can_stand_in(untrained) else ()
 
     def with_stand_in(self, outputs: dict[str, Tensor], present: Mapping[str, Tensor] | None) -> dict[str, Tensor]:
         """Return the logits by branch, with other fused logits for the clips that lack one of ``stand_in_without``.
@@ -435,7 +441,8 @@ def make_model(
         stored: State of a model with the same settings, which the caller loads afterwards. Pre-trained encoders are
             then made without their weights, so nothing is downloaded.
         architectures: The same for the pre-trained encoders of some modalities: the extra state of each.
-        settings_version: That of a run that an earlier release has begun (`gblend.config.versions`).
+        settings_version: An earlier version brings its ``fitted_features`` and ``block_order``
+            (`gblend.config.versions`).
 
     Raises:
         InputError: There is no modality, one comes twice or has no encoder, weights do not fit, or the fusion is not
@@ -452,7 +459,7 @@ def make_model(
         )
     per_task = {"": classes} if isinstance(classes, int) else dict(classes)
     outputs = sum(per_task.values())
-    is_new = stored is None and settings_version >= FITTED_START
+    config = replace(config, **nest_settings(former_rules(settings_version)).get("model", {}))
     with torch.random.fork_rng(devices=[]):
         torch.default_generator.manual_seed(seed)  # torch.manual_seed would also seed all CUDA devices
         encoders = {
@@ -461,7 +468,7 @@ def make_model(
                 config,
                 shape=custom_shapes.get(name),
                 architecture=(stored or {}).get(f"encoders.{name}._extra_state", (architectures or {}).get(name)),
-                traces=is_new,
+                traces=stored is None and config.block_order == "forward",
             )
             for name in modalities
         }
@@ -482,7 +489,7 @@ def make_model(
             starts, ends = encoders, {}
             fusion = make_late_fusion(dims, config)
         heads[FUSED] = fused_head(cast(int, fusion.output_dim), outputs, config, dims)
-    has_means = (is_new and config.head_init == "regression") or f"fusion.{FEATURE_MEANS}" in (stored or {})
+    has_means = (stored is None and config.has_fitted_start) or f"fusion.{FEATURE_MEANS}" in (stored or {})
     if has_means and isinstance(fusion, FillingFusion):
         fusion.set_means()
     model = BlendModel(encoders=starts, heads=heads, classes=per_task, fusion=fusion, ends=ends)

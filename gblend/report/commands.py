@@ -7,8 +7,16 @@ from dataclasses import asdict
 from typing import Any
 
 from gblend.config import ComputeConfig, TrainConfig
-from gblend.config.settings import changed_settings, parse_change, to_flags, with_defaults, with_settings
-from gblend.config.versions import BASE_RECIPE, RIVALS, VERSION_KEY
+from gblend.config.settings import (
+    RULES_WITHOUT_FLAG,
+    changed_settings,
+    idle_rules,
+    parse_change,
+    to_flags,
+    with_defaults,
+    with_settings,
+)
+from gblend.config.versions import BASE_RECIPE, RIVALS, VERSION_KEY, former_rules, version_of
 from gblend.data.clip_index import resolve_modalities
 from gblend.data.split import open_split, strata
 from gblend.estimation.estimate_weights import MIN_CLIPS
@@ -83,7 +91,8 @@ def changed_flags(config: Mapping[str, Any], methods: Sequence[str] = ()) -> lis
     if config.get(BASE_RECIPE) not in RECIPES:
         return None
     changed = changed_settings(RECIPES[config[BASE_RECIPE]]().to_json(), with_defaults(config))
-    changed = {name: value for name, value in changed.items() if name not in ABOUT_THE_RUN}
+    left_out = {*ABOUT_THE_RUN, *RULES_WITHOUT_FLAG, *idle_rules(with_defaults(config))}
+    changed = {name: value for name, value in changed.items() if name not in left_out}
     if config[BASE_RECIPE] == "features":  # Its batch size depends on the number of clips.
         changed["batch_size"] = with_defaults(config)["batch_size"]
     if config.get("init") and exists(source := f"{config['init']}/{CONFIG_FILE}"):  # It fills in what has no flag.
@@ -112,10 +121,6 @@ def _read_by(methods: Sequence[str], changed: dict[str, Any], config: Mapping[st
 
 SMALL_SHARE = 0.05
 """Share of the training clips that is enough to join heads."""
-
-NEGLIGIBLE_RATE = 1e-12
-"""A learning rate that leaves fitted heads and their encoders as they are."""
-
 
 EXAMPLE_IMAGE = "photo.jpg"
 """Name of an image in commands for users."""
@@ -149,13 +154,15 @@ def next_commands(run: FinishedRun, *, data: str, out: str, compute: ComputeConf
 def _average_flags(run: FinishedRun, data: str) -> list[str]:
     """Return the flags for `Average` on train and val, which on features is better than the best run of a comparison.
 
-    There are no flags if that run has a custom method, a source run or a single modality, which the average lacks.
+    There are no flags if that run has a custom method, a source run, fitted heads or a single modality, which the
+    average lacks.
     """
-    method, settings = name_in_row(run.result.method), with_defaults(run.config)
+    method = name_in_row(run.result.method)
+    settings = with_defaults(run.config)
     modalities = settings["modalities"]
     if settings[BASE_RECIPE] != "features" or settings["model"]["tensor_encoder"] != "mlp" or is_custom(method):
         return []
-    if settings["init"]:
+    if settings["init"] or settings["model"]["head_init"] == "regression":
         return []
     if any(name in STORED_MODALITIES for name in modalities) or (modality_of_row(method) and len(modalities) > 1):
         return []
@@ -174,15 +181,18 @@ def final_settings(run: FinishedRun, data: str) -> dict[str, Any]:
     settings = {**with_defaults(run.config), ANNOTATIONS_FILE: "", PREDICT_BY: run.result.predict_by, "fold": ""}
     info = find_dataset_info(data)
     lacks_val = info is not None and "val" not in info.splits  # At most the folds had a val.
-    if lacks_val and run.result.kept_epoch == 0:  # A run cannot end at epoch 0, so its one epoch must change nothing.
-        optim = {**settings["optim"], "learning_rate": NEGLIGIBLE_RATE}
-        settings |= {"patience": 0, "epochs": 1, "later": [], "optim": optim}
+    for name in former_rules(version_of(run.config)).keys() & settings.keys():  # Nobody has chosen them.
+        del settings[name]
+    if lacks_val and run.result.kept_epoch == 0:
+        settings |= {"patience": 0, "epochs": 1, "later": [], "keep_epoch_0": "always"}
     elif lacks_val and settings["patience"]:
         epochs = run.result.kept_epoch or run.result.epochs
         later = [change for change in settings["later"] if parse_change(change).epoch < epochs]
         settings |= {"patience": 0, "epochs": epochs, "later": later}
-    alone, method = modality_of_row(name_in_row(run.result.method)), method_of_row(run.result.method)
-    plain, by_modality = TrainConfig(name="").to_json(), (("model", "encoders"), ("input", "transforms"))
+    alone = modality_of_row(name_in_row(run.result.method))
+    method = method_of_row(run.result.method)
+    plain = TrainConfig(name="").to_json()
+    by_modality = (("model", "encoders"), ("input", "transforms"))
     if alone and all(settings[section][name] == plain[section][name] for section, name in by_modality):
         settings["modalities"] = [alone]  # So clips that lack another one count, too.
     if method.estimates_weights or method.keeps_best_epoch or settings["init"]:  # The source may know other clips.
@@ -192,7 +202,8 @@ def final_settings(run: FinishedRun, data: str) -> dict[str, Any]:
     if is_short and settings[BASE_RECIPE] in ("small-cpu", "demo") and has_val:
         settings |= UNTIL_LEARNED
     try:
-        data_set, blend = read_dataset_info(data), settings["blend"]
+        data_set = read_dataset_info(data)
+        blend = settings["blend"]
         modalities = resolve_modalities(data_set, tuple(settings["modalities"]))
         index = open_split(data, data_set, "train", modalities, missing=settings["missing"]).clips  # Those of V, too.
         share = max(SMALL_SHARE, math.ceil(100 * MIN_CLIPS / max(1, len(index.groups))) / 100)

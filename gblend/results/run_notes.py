@@ -10,7 +10,7 @@ from dataclasses import replace
 from typing import Any
 
 from gblend.config.dotted_names import flag_text
-from gblend.config.settings import flatten_settings, with_defaults
+from gblend.config.settings import flatten_settings, idle_rules, with_defaults
 from gblend.config.versions import RIVALS
 from gblend.errors import InputError
 from gblend.methods import RunSpec, method_of_row, method_order
@@ -24,7 +24,7 @@ from gblend.runs.identity.run_files import ANNOTATIONS, identifying_settings
 from gblend.runs.identity.same_work import CODE, CODE_KEYS, code_changes, stored_code
 from gblend.runs.identity.starting_weights import WEIGHT_CHECKSUMS
 from gblend.schemas.features import fingerprint_of
-from gblend.schemas.heads import FUSED, branches_of, heads_by_task
+from gblend.schemas.heads import FUSED, branches_of, head_name, heads_by_task
 from gblend.schemas.run import RunResult, ScoresBySplit
 from gblend.scoring.compared_by import change_scores
 
@@ -54,23 +54,25 @@ def notes_on(runs: Sequence[FinishedRun]) -> tuple[str, ...]:
     for shared in alike.values():
         count = f"In {_count_runs([method for method, _ in shared])}, such as " if len(shared) > 1 else ""
         notes.append(count + shared[0][1])
-    return (*notes, *_comparison_notes([run.result for run in runs]))
+    return (*notes, *_rule_notes(runs))
 
 
-def _comparison_notes(results: Sequence[RunResult]) -> list[str]:
-    """Report the runs whose scores are not those of a trained fused head, which biases a comparison."""
-    if len(results) == 1:
-        return []
+def _rule_notes(runs: Sequence[FinishedRun]) -> list[str]:
+    """Report the runs in which an automatic rule has replaced the trained fused head, and name its flag."""
     notes = []
-    if returned := [result.method for result in results if result.kept_epoch == 0]:
+    at_start = [run for run in runs if run.result.kept_epoch == 0]
+    if returned := [run.result.method for run in at_start if run.config.get("keep_epoch_0") != "always"]:
         notes.append(
             f"{_count_runs(returned)} returned to epoch 0, the fitted heads, because training did not improve on val. "
-            "Such scores do not show what a method does; try a lower --optim.learning-rate."
+            "Such scores do not show what a method does; try a lower --optim.learning-rate, or --keep-epoch-0 never."
         )
-    if replaced := [result.method for result in results if _has_stand_in(result)]:
+    if forced := [run.result.method for run in at_start if run.config.get("keep_epoch_0") == "always"]:
+        notes.append(f"{_count_runs(forced)} returned to epoch 0, the fitted heads (--keep-epoch-0 always).")
+    if replaced := [run.result.method for run in runs if _has_stand_in(run.result)]:
+        bias = " Naive training has no such heads, so a difference to it may be due to them." if len(runs) > 1 else ""
         notes.append(
-            f"In {_count_runs(replaced)}, other heads stood in for the fused head on clips that lack a modality. "
-            "Naive training has no such heads, so a difference to it may be due to them."
+            f"In {_count_runs(replaced)}, other heads stood in for the fused head on clips that lack a modality; "
+            f"--stand-in never turns that off.{bias}"
         )
     return notes
 
@@ -84,10 +86,11 @@ def _has_stand_in(result: RunResult) -> bool:
     if set(branches_of(result.untrained_heads)) - {FUSED}:
         return False
     return any(
-        heads[name].count < heads[FUSED].count
+        heads[head_name(task, name)].count < heads[head_name(task, FUSED)].count
         for heads in result.scores.values()
-        for name in result.needed_modalities
-        if name in heads and FUSED in heads
+        for task in heads_by_task(result.heads)
+        for name in result.stand_in_without
+        if {head_name(task, name), head_name(task, FUSED)} <= heads.keys()
     )
 
 
@@ -225,4 +228,5 @@ def _settings(run: FinishedRun) -> dict[str, Any]:
     method = method_of_row(run.result.method)
     unread = {f"blend.{name}" for name in METHOD_SETTINGS if not method.reads(name)}
     unread |= set() if method.has_former_variant else {RIVALS}
+    unread |= idle_rules(with_defaults(run.config))
     return {name: value for name, value in settings.items() if name not in NO_SETTINGS and name not in unread}

@@ -9,6 +9,8 @@ from collections.abc import Callable, Collection, Mapping, Sequence
 from dataclasses import dataclass, replace
 from typing import Literal
 
+import numpy as np
+
 from gblend.data.choose_window import Views
 from gblend.data.clip_contents import MutedClips, muted_ids, read_contents
 from gblend.data.clip_memory import ClipMemory
@@ -83,7 +85,8 @@ def open_evaluation(
     """
     info = read_dataset_info(data)
     trained = replace(load_trained(run, info=info), precision=precision)
-    inputs, config = trained.inputs, trained.config
+    inputs = trained.inputs
+    config = trained.config
     require_compatible(info, inputs, data=data)
     require_size(info.features, config.input, inputs.modalities)
     fold = trained.fold_on(data, info)
@@ -116,6 +119,7 @@ def open_evaluation(
     if unlabelled := int((~opened.clips.labelled()).sum()):
         notes += (f"{unlabelled} of {len(opened.clips)} {split} clips have no label: they are predicted, not scored.",)
     notes += (*trained.precision_notes, *_embedding_notes(trained, info, views))
+    notes += _rule_notes(trained, opened.clips.present)
     notes += tuple(wrong_color_notes(data, info, inputs.modalities))
     notes += unknown_class_notes(tasks_by_key(info.tasks), inputs.by_key)
     for key, count in trained.result.untrained_classes.items():
@@ -146,6 +150,19 @@ def open_evaluation(
         annotations_file=info.annotations,
         notes=notes,
     )
+
+
+def _rule_notes(trained: TrainedNetwork, present: Mapping[str, np.ndarray]) -> tuple[str, ...]:
+    """Return notes on the automatic rules that replace the trained fused head, given the clips with each modality."""
+    notes = []
+    if trained.result.kept_epoch == 0:
+        notes.append("The run returned to epoch 0, the fitted heads (--keep-epoch-0 of train).")
+    for name in trained.model.stand_in_without:
+        if lacking := int((~present[name]).sum()):
+            notes.append(
+                f"On the {lacking} clips without {name}, other heads stand in for the fused head (--stand-in of train)."
+            )
+    return tuple(notes)
 
 
 def _leak_notes(

@@ -8,6 +8,7 @@ from gblend.data.run_data import RunData
 from gblend.methods import Method
 from gblend.networks.model import BlendModel
 from gblend.runs.learning_check import LearningCheck
+from gblend.runs.missing_modalities import StandInRule, rarely_missing
 from gblend.runs.run_scores import score_split
 from gblend.schemas.heads import FUSED, branch_of, task_key_of
 from gblend.schemas.run import EpochRecord, HeadScore, main_predictor
@@ -19,19 +20,20 @@ from gblend.training.train_state import State
 class RunHistory:
     """The measurements of one model by epoch. On several workers, all of them call its methods together."""
 
-    def __init__(
-        self,
-        model: BlendModel,
-        data: RunData,
-        config: TrainConfig,
-        method: Method,
-        *,
-        needed_modalities: tuple[str, ...] = (),
-    ) -> None:
-        self.needed_modalities = needed_modalities
-        """Modalities that the fused head has not learned to do without (`gblend.runs.missing_modalities`)."""
-        self._model, self._data, self._config, self._method = model, data, config, method
-        self._metric, self._learning = chosen_metric(config.to_json()), LearningCheck(data)
+    def __init__(self, model: BlendModel, data: RunData, config: TrainConfig, method: Method) -> None:
+        self._model = model
+        self._data = data
+        self._config = config
+        self._method = method
+        self._metric = chosen_metric(config.to_json())
+        self._learning = LearningCheck(data)
+        self.stand_in = StandInRule(
+            model=model,
+            data=data,
+            setting=config.stand_in,
+            metric=self._metric,
+            candidates=rarely_missing(model, data, config, method),
+        )
         self.records: list[EpochRecord] = []
         self.snapshots: list[LossSnapshot] = []
         self.snapshot_states: list[State] = []
@@ -106,7 +108,7 @@ class RunHistory:
     @contextmanager
     def _standing_in(self, untrained: tuple[str, ...]) -> Iterator[None]:
         """Let the model predict as it will once it is stored. Training steps and hooks get the fused head itself."""
-        self._model.let_heads_stand_in(self.needed_modalities, untrained=untrained)
+        self._model.let_heads_stand_in(self.stand_in.choose_for_dataset(untrained))
         try:
             yield
         finally:

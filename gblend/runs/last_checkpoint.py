@@ -18,7 +18,7 @@ import torch
 
 from gblend.config import ComputeConfig, TrainConfig
 from gblend.config.settings import Settings
-from gblend.config.versions import FITTED_START, upgrade_settings, version_of
+from gblend.config.versions import upgrade_settings
 from gblend.data.run_data import load_run_data
 from gblend.data.split import untrained_classes
 from gblend.errors import InputError, StoreError
@@ -31,6 +31,7 @@ from gblend.runs.identity.run_files import identifying_settings
 from gblend.runs.identity.seen_clips import seen_in_training, write_seen
 from gblend.runs.make_trainer import prepare_trainer
 from gblend.runs.source_copy import find_source_copy
+from gblend.runs.trained_network import network_config
 from gblend.runs.trainer import Trainer
 from gblend.runs.upgrades import state_to_resume
 from gblend.schemas.heads import task_key_of
@@ -67,14 +68,15 @@ def last_checkpoint(directory: str, *, data: str = "", lasting: bool = False) ->
     For a read-only run, the result is a temporary directory of this process; with ``lasting``, `InputError` is raised.
     """
     settings = read_object(f"{directory}/{CONFIG_FILE}")
-    spec, state = RunSpec(method=settings["method"], seed=settings["seed"]), None
+    spec = RunSpec(method=settings["method"], seed=settings["seed"])
+    state = None
     for _ in range(3):  # A running run deletes a checkpoint once it has written two newer ones.
         if state is None and saved_position(states := f"{directory}/{STATE_DIRECTORY}"):
             saved = CheckpointManager(directory=states, settings=identifying_settings(settings), other_sizes="allow")
             state = state_to_resume(saved, find_method(spec.method), title=spec.name)
     if state is None and not is_unfinished(directory):
         return directory
-    has_fitted_start = version_of(settings) >= FITTED_START and settings["model"].get("head_init") == "regression"
+    has_fitted_start = network_config(upgrade_settings(settings, has_multi_label=False)).model.has_fitted_start
     if state is None or not (any(state["lesson.position"]) or has_fitted_start):
         raise InputError(
             f"{directory} holds no {RESULT_FILE} and no checkpoint of a trained model; let it train for an epoch, or "
@@ -95,7 +97,8 @@ def last_checkpoint(directory: str, *, data: str = "", lasting: bool = False) ->
             ) from None
         out = tempfile.mkdtemp(prefix="gblend-epoch-")
         atexit.register(shutil.rmtree, out, ignore_errors=True)
-    clips, source = trainer.data, trainer.config.init
+    clips = trainer.data
+    source = trainer.config.init
     assert clips.inputs is not None, "the clips come from a dataset directory"
     write_json(f"{out}/{CONFIG_FILE}", settings)
     write_location(out, DatasetLocation(path=path, checksums=clips.checksums))
@@ -123,7 +126,8 @@ def _dataset_of(directory: str, settings: Settings, data: str) -> str:
 def _restore(directory: str, settings: Settings, spec: RunSpec, state: State, *, path: str) -> Trainer:
     """Return a trainer restored from a checkpoint, with the clips of the dataset at ``path``."""
     has_multi_label = any(task.kind == "multi" for task in read_dataset_info(path).tasks)
-    stored, known = upgrade_settings(settings, has_multi_label=has_multi_label), {f.name for f in fields(TrainConfig)}
+    stored = upgrade_settings(settings, has_multi_label=has_multi_label)
+    known = {f.name for f in fields(TrainConfig)}
     stored["input"].pop("transforms", None)  # Using a model must not need their code.
     config = TrainConfig(name="").with_settings({name: value for name, value in stored.items() if name in known})
     above = directory.rpartition("/")[0]  # A run of a comparison has the runs that it builds on beside it.
@@ -138,6 +142,8 @@ def _restore(directory: str, settings: Settings, spec: RunSpec, state: State, *,
     folder = f"{directory}/probes" if exists(f"{directory}/probes") else above
     needed = {name: f"{folder}/{run.name}" for name, run in needed_runs(spec, data.modalities, config).items()}
     config = config.with_settings({"blend.refit_on": "none"})  # Neither val nor test may calibrate this model.
+    if config.stand_in == "if-better":  # The choice would evaluate the model.
+        config = replace(config, stand_in="never")
     make = prepare_trainer(spec, data, config, settings=settings, needed=needed, compute=ComputeConfig(), device=CPU)
     trainer = make()
     kept = {name: value for name, value in state.items() if not name.startswith(("refit.", "weights."))}
@@ -148,7 +154,9 @@ def _restore(directory: str, settings: Settings, spec: RunSpec, state: State, *,
 
 
 def _result(directory: str, trainer: Trainer) -> RunResult:
-    data, state, model = trainer.data, trainer.train_state, trainer.final_model
+    data = trainer.data
+    state = trainer.train_state
+    model = trainer.final_model
     kept_epoch = trainer.kept_epoch if trainer.has_kept_parameters else None
     position = replace(state, epoch=state.epoch if kept_epoch is None else kept_epoch).progress_text(
         0, trainer.config.epochs
@@ -174,7 +182,8 @@ def _result(directory: str, trainer: Trainer) -> RunResult:
         seconds=0.0,
         workers=trainer.workers[0],
         kept_epoch=kept_epoch,
-        needed_modalities=trainer.measured.needed_modalities,
+        needed_modalities=trainer.needed_modalities,
+        stand_in_without=model.stand_in_without,
         fold=trainer.config.fold,
         notes=data.notes,
         unfinished=note,

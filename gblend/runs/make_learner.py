@@ -41,7 +41,7 @@ def make_learner(
 
     ``needed`` are the directories of the finished runs that the method builds on, by branch.
     """
-    start = start_model(data, config, seed=seed, settings_version=settings_version)
+    start = start_model(data, config, seed=seed)
     joint = start.model
     require_audio_rate(joint, data.spec)
     fresh_head = copy.deepcopy(joint.heads[FUSED].state_dict())

@@ -7,7 +7,7 @@ import torch
 
 from gblend.config import ComputeConfig, TrainConfig
 from gblend.config.settings import Settings
-from gblend.config.versions import unchosen_settings, version_of
+from gblend.config.versions import former_rules, unchosen_settings, version_of
 from gblend.data.run_data import RunData
 from gblend.methods import RunSpec, find_method
 from gblend.methods.average import Average
@@ -29,11 +29,11 @@ def prepare_trainer(
 ) -> Callable[..., Trainer]:
     """Make the model and its optimizer. Return a function that takes the optional arguments of `Trainer`.
 
-    ``settings`` are the contents of ``config.json``, whose version decides how the run trains.
+    ``settings`` are the contents of ``config.json``, whose version supplies the settings that it lacks.
     """
     method = find_method(spec.method)
-    config = method.configure(config.with_settings(unchosen_settings(settings)))
     version = version_of(settings)
+    config = method.configure(config.with_settings(unchosen_settings(settings) | former_rules(version)))
     if isinstance(method, Average):
         state = begin_fit(data, data, config, run_seed=spec.seed, compute=compute, device=device)
         make = AverageTrainer
@@ -41,7 +41,8 @@ def prepare_trainer(
         learner, fresh_head = make_learner(
             method, data, config, needed, seed=spec.seed, compute=compute, device=device, settings_version=version
         )
-        state, refits = TrainState(learners=[learner]), method.heads == "all" and config.blend.refit_epochs > 0
+        state = TrainState(learners=[learner])
+        refits = method.heads == "all" and config.blend.refit_epochs > 0
         make = partial(Trainer, fresh_head=fresh_head if refits else None)
     return partial(
         make,

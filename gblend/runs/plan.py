@@ -14,7 +14,6 @@ from torch.autograd.graph import saved_tensors_hooks
 
 from gblend.config import ComputeConfig, TrainConfig
 from gblend.config.custom_code import MOVE_TO_MODULE, require_importable
-from gblend.config.versions import VERSION
 from gblend.data.batches import training_batches
 from gblend.data.clip_lengths import short_clip_notes
 from gblend.data.run_data import RunData, load_run_data
@@ -37,7 +36,6 @@ from gblend.runs.identity.run_files import (
     join_refusals,
     run_settings,
     settings_to_keep,
-    version_of_job,
 )
 from gblend.runs.memory_count import MEASURED_CLIPS, empty_inputs
 from gblend.runs.progress import branch_epochs, network_epochs
@@ -102,8 +100,6 @@ class Plan:
     """Tells the plan's runs from runs of other plans with the same methods and seeds, in messages and log services."""
     group: str = ""
     """Directory of the comparison or the search that its runs belong to, if any."""
-    settings_version: int = VERSION
-    """That of the runs that have not begun. It is an earlier one if an earlier release began the work."""
     facts: RunFacts | None = None
     """For the warnings about unused settings. None if all runs have finished, because no model is made then."""
 
@@ -191,9 +187,8 @@ def make_plan(
     if config.blend.rivals == "former" and any(find_method(name).has_former_variant for name in unfinished):
         logger.warning("note: ogm-ge and mmpareto continue as 0.3.0 had them; the published ones need another --out")
     variants = {repr(own): own for own in (with_own_settings(name, config) for name in unfinished)}
-    version = version_of_job(group, (run.directory for run in runs))
-    start, leaks = _describe_source(loaded, config, data, version) if config.init and unfinished else ("", [])
-    networks = [_check_network(loaded, own, compute, unfinished, version) for own in variants.values()]
+    start, leaks = _describe_source(loaded, config, data) if config.init and unfinished else ("", [])
+    networks = [_check_network(loaded, own, compute, unfinished) for own in variants.values()]
     padding = short_clip_notes(data, config.input, modalities) if unfinished else []
     return Plan(
         data=data,
@@ -209,7 +204,6 @@ def make_plan(
         leaks=tuple(leaks),
         start=start,
         group=group,
-        settings_version=version,
         facts=_run_facts(loaded, networks) if networks else None,
     )
 
@@ -284,9 +278,9 @@ def _with_workers_so_far(compute: ComputeConfig, runs: Sequence[PlannedRun]) -> 
     return compute
 
 
-def _describe_source(loaded: RunData, config: TrainConfig, data: str, settings_version: int) -> tuple[str, list[str]]:
+def _describe_source(loaded: RunData, config: TrainConfig, data: str) -> tuple[str, list[str]]:
     """Return `Plan.start`, and notes on the clips that the source run has trained on."""
-    start = start_model(loaded, config, seed=0, settings_version=settings_version)
+    start = start_model(loaded, config, seed=0)
     assert loaded.inputs is not None
     leaks = training_leaks(seen_by(config.init, data=data), loaded)
     return describe_start(start, config, loaded.inputs.with_encoders(data)), leaks
@@ -324,10 +318,10 @@ def _run_facts(loaded: RunData, networks: Sequence[_CheckedNetwork]) -> RunFacts
 
 
 def _check_network(
-    loaded: RunData, config: TrainConfig, compute: ComputeConfig, methods: Sequence[str], settings_version: int
+    loaded: RunData, config: TrainConfig, compute: ComputeConfig, methods: Sequence[str]
 ) -> _CheckedNetwork:
     """Make the model once, so that an invalid one fails before a worker starts."""
-    network = start_model(loaded, config, seed=0, settings_version=settings_version).model
+    network = start_model(loaded, config, seed=0).model
     require_audio_rate(network, loaded.spec)
     for modality, encoder in network.encoders.items():
         if isinstance(encoder, PretrainedEncoder) and encoder.fewest_frames > config.input.frames:

@@ -76,7 +76,7 @@ def score_run(
         """Yield the outputs of the model and of the refitted head: with all modalities, then without each."""
         for hidden in ((), *((name,) for name in several if missing == "zero")):
             parts = data.splits if hidden else {HELDOUT: data.heldout, **data.splits}
-            measured = _measure(
+            measured = measure_splits(
                 model, data, parts, without=hidden, untrained=() if hidden else untrained, refitted_head=refitted_head
             )
             own, refit = {}, {}
@@ -120,9 +120,9 @@ def score_split(
     The model can still be in training. The predictor is fitted on V if it needs fitting.
     """
     if predictor in model.branches:
-        outputs = _measure(model, data, {split: data.splits[split]})
+        outputs = measure_splits(model, data, {split: data.splits[split]})
         return scores_of_first_worker(lambda: score_heads(outputs[split]), model)[predictor]
-    outputs = _measure(model, data, {HELDOUT: data.heldout, split: data.splits[split]}, untrained=untrained)
+    outputs = measure_splits(model, data, {HELDOUT: data.heldout, split: data.splits[split]}, untrained=untrained)
     fitted = partial(fit_and_score, outputs[HELDOUT], {split: outputs[split]}, metric=metric)
     return scores_of_first_worker(lambda: fitted().scores[split], model)[predictor]
 
@@ -134,7 +134,7 @@ def scores_of_first_worker(score: Callable[[], Mapping[str, HeadScore]], model: 
     return read_scores(json.loads(shared))
 
 
-def _measure(
+def measure_splits(
     model: BlendModel,
     data: RunData,
     splits: Mapping[str, WindowDataset],

@@ -10,12 +10,12 @@ import time
 from collections.abc import Mapping
 from dataclasses import dataclass, field
 from functools import cached_property
-from typing import Any
+from typing import Any, Literal
 
 from torch import Tensor
 
 from gblend.config import TrainConfig
-from gblend.config.versions import FITTED_START, VERSION
+from gblend.config.versions import VERSION
 from gblend.data.run_data import RunData
 from gblend.estimation.weight_estimator import WeightEstimator
 from gblend.methods import Method, RunSpec
@@ -66,7 +66,7 @@ class RunState:
     train_state: TrainState
     """The model and its optimizer, with the current epoch and step."""
     settings_version: int = VERSION
-    """That of the release that began the run (`gblend.config.versions`)."""
+    """Settings version of the release that began the run. An earlier one brings its rules into ``config``."""
     fresh_head: Mapping[str, Tensor] | None = None
     """Initial parameters of the fused head that is refitted after the run; None if no head is refitted."""
     started_s: float = field(default_factory=time.monotonic)
@@ -98,9 +98,15 @@ class RunState:
 
     @cached_property
     def final_model(self) -> BlendModel:
-        """The model to score and to store, once the training has ended."""
-        self.model.let_heads_stand_in(self.measured.needed_modalities, untrained=self.untrained_heads)
+        """The model to score and to store, once the training has ended. All workers must ask for it together."""
+        self.model.let_heads_stand_in(self.measured.stand_in.choose(self.untrained_heads))
         return self.model
+
+    @property
+    def needed_modalities(self) -> tuple[str, ...]:
+        """The modalities that the fused head of `final_model` has not learned to do without."""
+        rule = self.measured.stand_in
+        return self.final_model.stand_in_without if rule.is_measured(self.untrained_heads) else rule.candidates
 
     @property
     def final_epoch(self) -> int:
@@ -110,8 +116,12 @@ class RunState:
     @property
     def has_fitted_start(self) -> bool:
         """Whether the model of epoch 0 has fitted heads, and so counts like that of any other epoch."""
-        is_fitted = self.config.model.head_init == "regression" and not self.method.has_solver
-        return is_fitted and self.settings_version >= FITTED_START
+        return self.config.model.has_fitted_start and not self.method.has_solver
+
+    @property
+    def keep_epoch_0(self) -> Literal["if-better", "never", "always"]:
+        """When the run ends with the model of epoch 0."""
+        return self.config.keep_epoch_0 if self.has_fitted_start else "never"
 
     @property
     def keeps_best_epoch(self) -> bool:
@@ -121,7 +131,14 @@ class RunState:
     @property
     def guards_start(self) -> bool:
         """Whether the run ends with its last epoch, unless that is worse on val than the fitted heads of epoch 0."""
-        return self.has_fitted_start and not self.keeps_best_epoch and "val" in self.data.splits
+        return self.keep_epoch_0 == "if-better" and not self.keeps_best_epoch and "val" in self.data.splits
+
+    @property
+    def may_return_to_start(self) -> bool:
+        """Whether the run needs a copy of the parameters of epoch 0."""
+        if self.keep_epoch_0 == "if-better":
+            return self.keeps_best_epoch or self.guards_start
+        return self.keep_epoch_0 == "always"
 
     @property
     def seed(self) -> int:
@@ -260,14 +277,19 @@ class RunState:
 
     def _keep_best_epoch(self) -> None:
         """Keep the parameters if no epoch before was as good."""
-        epoch, device = self.history[-1].epoch, next(self.model.parameters()).device
+        epoch = self.history[-1].epoch
+        device = next(self.model.parameters()).device
+        if self.keep_epoch_0 == "always":
+            best = 0
+        else:
+            best = best_epoch(self.history, first_epoch=0 if self.keep_epoch_0 == "if-better" else 1)
         # Worker 0 decides for all, because rounding may differ between machines.
-        best = best_epoch(self.history, first_epoch=0 if self.has_fitted_start else 1)
         if distributed.broadcast_int(best, device=device) == epoch:
             state = self.model.state_dict()  # Unlike a plain dictionary, it has the versions of PyTorch's modules.
             for name, value in state.items():
                 state[name] = value.to("cpu", copy=True) if isinstance(value, Tensor) else copy.deepcopy(value)
-            self.kept_epoch, self.kept_parameters = epoch, state
+            self.kept_epoch = epoch
+            self.kept_parameters = state
 
     def _keep_last_unless_worse(self) -> None:
         """Let go of the model of epoch 0, unless it has a higher metric on val than that of the last epoch.

@@ -17,7 +17,7 @@ import torch
 
 from gblend.config import ComputeConfig, TrainConfig
 from gblend.config.settings import Settings
-from gblend.config.versions import VERSION_KEY
+from gblend.config.versions import VERSION, VERSION_KEY
 from gblend.data.batches import passes_per_epoch
 from gblend.data.run_data import RunData
 from gblend.data.split import untrained_classes
@@ -48,7 +48,6 @@ from gblend.runs.identity.run_files import (
     read_result,
     run_settings,
     settings_to_keep,
-    version_of_job,
 )
 from gblend.runs.identity.seen_clips import seen_in_training, write_seen
 from gblend.runs.make_trainer import prepare_trainer
@@ -121,7 +120,7 @@ class Runner:
     objectives: Mapping[int, float] | None = None
     """A further curve for log services, by epoch, to which ``after_epoch`` adds the value of each epoch."""
     settings_version: int | None = None
-    """That of runs that have not begun (`gblend.config.versions`). None: that of ``group`` and of the needed runs."""
+    """Settings version for new runs (`gblend.config.versions`); None is today's. An earlier one brings its rules."""
 
     def __post_init__(self) -> None:
         if self.data.inputs is not None:
@@ -147,7 +146,7 @@ class Runner:
 
     def _run(self, spec: RunSpec, directory: str, needed: Mapping[str, str]) -> RunResult:
         settings = run_settings(spec, self.config, self.data, self.data_path)
-        settings[VERSION_KEY] = self.settings_version or version_of_job(self.group, needed.values())
+        settings[VERSION_KEY] = self.settings_version or VERSION
         finished = finished_run(directory, settings, self.data.checksums)
         # Another node may not have downloaded the weights yet, and so lack their checksum.
         settings = json.loads(
@@ -304,10 +303,11 @@ class Runner:
         warning = "" if trainer is None else trainer.learning_warning(trainer.final_epoch)
         if trainer is not None and trainer.train_state.has_diverged:
             warning = divergence_note(spec.name, epoch=trainer.train_state.epoch, kept_epoch=trainer.kept_epoch)
-        elif trainer is not None and trainer.kept_epoch == 0:
+        elif trainer is not None and trainer.kept_epoch == 0 and self.config.keep_epoch_0 != "always":
             logger.info(
                 f"{with_label(self.label, f'{spec.method} seed {spec.seed}')} keeps the model of epoch 0, the fitted "
-                "heads, because training has not made it better; try another --optim.learning-rate"
+                "heads, because training has not made it better; try another --optim.learning-rate, or "
+                "--keep-epoch-0 never"
             )
         untrained = untrained_classes(self.data.tasks, self.data.class_counts or {})
         return RunResult(
@@ -331,7 +331,8 @@ class Runner:
             workers=distributed.world_size(),
             earlier_workers=() if trainer is None else tuple(trainer.workers[:-1]),
             kept_epoch=None if trainer is None else trainer.kept_epoch,
-            needed_modalities=() if trainer is None else trainer.measured.needed_modalities,
+            needed_modalities=() if trainer is None else trainer.needed_modalities,
+            stand_in_without=() if trainer is None else trainer.final_model.stand_in_without,
             refit_epochs=self.config.blend.refit_epochs if refitted else 0,
             fold=self.config.fold,
             environments=() if trainer is None else tuple(trainer.environments),

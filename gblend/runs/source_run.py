@@ -5,7 +5,6 @@ from dataclasses import dataclass, replace
 from gblend.config import TrainConfig
 from gblend.config.roles import Role, names_with
 from gblend.config.settings import setting_differences, setting_of
-from gblend.config.versions import FITTED_START, VERSION
 from gblend.data.run_data import RunData
 from gblend.data.run_dataset_info import RunDatasetInfo
 from gblend.errors import InputError
@@ -43,23 +42,24 @@ class Start:
     loaded: Transfer = Transfer(encoders=(), partial_encoders=(), heads=())  # noqa: RUF009 - It is frozen.
 
 
-def start_model(data: RunData, config: TrainConfig, *, seed: int, settings_version: int = VERSION) -> Start:
+def start_model(data: RunData, config: TrainConfig, *, seed: int) -> Start:
     """Make the joint model, with all parameters of ``config.init`` that fit.
 
     The seed initializes the other parameters.
     """
-    start = _load_start(data, config, seed=seed, settings_version=settings_version)
-    model, is_current = start.model, settings_version >= FITTED_START
+    start = _load_start(data, config, seed=seed)
+    model = start.model
     if config.model.fine_tunes_loaded:
         custom = [name for name in start.loaded.encoders if isinstance(model.encoders[name], CustomEncoder)]
-        examples = {name: empty_inputs(data, config)[name] for name in custom} if is_current else None
+        traces = config.model.block_order == "forward"
+        examples = {name: empty_inputs(data, config)[name] for name in custom} if traces else None
         model.fine_tune(start.loaded.encoders, config.model.encoders, examples)
-    if is_current and config.model.head_init == "regression":
+    if config.model.has_fitted_start:
         model.keep_measured_features()
     return start
 
 
-def _load_start(data: RunData, config: TrainConfig, *, seed: int, settings_version: int) -> Start:
+def _load_start(data: RunData, config: TrainConfig, *, seed: int) -> Start:
     source = load_source(config.init) if config.init else None
     shared = [] if source is None else _shared_modalities(source, data, config)
     architectures = {
@@ -75,7 +75,6 @@ def _load_start(data: RunData, config: TrainConfig, *, seed: int, settings_versi
         seed=seed,
         shapes=data.shapes,
         architectures=architectures,
-        settings_version=settings_version,
     )
     start_at_class_frequencies(model, data, config.loss)
     if source is None:

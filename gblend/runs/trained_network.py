@@ -139,7 +139,7 @@ def load_trained(directory: str, *, info: DatasetInfo | None = None) -> TrainedN
     checkpoint = _read(f"{directory}/{CHECKPOINT_FILE}")
     model = _network(config, inputs, result, checkpoint)
     _load(model, checkpoint, f"{directory}/{CHECKPOINT_FILE}")
-    model.let_heads_stand_in(result.needed_modalities, untrained=result.untrained_heads)
+    model.let_heads_stand_in(result.stand_in_without, untrained=result.untrained_heads)
     refitted_head = None
     if result.refit_epochs > 0:
         refitted_head = copy.deepcopy(model.heads[FUSED]).eval()

@@ -14,7 +14,7 @@ from typing import Literal
 
 from gblend.config import ComputeConfig
 from gblend.config.settings import config_at, next_change
-from gblend.config.versions import FITTED_START
+from gblend.config.versions import former_rules
 from gblend.data.randomness import ALL_RANKS, preserve_random_state, seed_generators, seed_of
 from gblend.errors import InputError
 from gblend.estimation.probes import SubmitProbes
@@ -27,7 +27,6 @@ from gblend.runs.former_members import FormerMembers
 from gblend.runs.head_regression import estimate_statistics, fit_heads
 from gblend.runs.history import RunHistory
 from gblend.runs.learning_check import first_judged_epoch
-from gblend.runs.missing_modalities import needed_modalities
 from gblend.runs.recorder import RunRecorder
 from gblend.runs.run_state import RunState
 from gblend.runs.saver import RunSaver
@@ -135,7 +134,7 @@ class Trainer(RunState, FormerMembers):
                 estimate_statistics(self.model, self.data, self.config, seed=self.seed)
         self._fit_heads(self.model)
         self._measure(0, {}, 0.0, {})
-        if self.has_fitted_start and (self.keeps_best_epoch or self.guards_start):
+        if self.may_return_to_start:
             self._keep_best_epoch()
 
     def _fit_heads(self, model: BlendModel) -> None:
@@ -228,7 +227,7 @@ class Trainer(RunState, FormerMembers):
             self.save()
 
     def _call_after_epoch(self) -> None:
-        if self.guards_start and self.is_trained:
+        if (self.guards_start or self.keep_epoch_0 == "always") and self.is_trained:
             self._return_to_kept_epoch()  # The objective of a trial is the score of the model that it stores.
         if self.after_epoch is not None:
             with self.monitor.timing("measuring"):
@@ -245,10 +244,10 @@ class Trainer(RunState, FormerMembers):
         self.estimator.announce = self.estimator.after_step = self.estimator.after_epoch = lambda *_: None
 
     def __post_init__(self) -> None:
-        self.method, recorder = find_method(self.spec.method), self.recorder
-        needed = needed_modalities(self.model, self.data, self.config, self.method)
-        needed = needed if self.settings_version >= FITTED_START else ()
-        self.measured = RunHistory(self.model, self.data, self.config, self.method, needed_modalities=needed)
+        recorder = self.recorder
+        self.method = find_method(self.spec.method)
+        self.config = self.config.with_settings(former_rules(self.settings_version))
+        self.measured = RunHistory(self.model, self.data, self.config, self.method)
         self.monitor = StepMonitor(
             every=self.compute.log_every,
             micro_batches=self.config.micro_batches,

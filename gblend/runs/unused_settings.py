@@ -10,7 +10,9 @@ from dataclasses import dataclass
 
 from gblend.config import TrainConfig
 from gblend.config.model_config import FINE_TUNING
+from gblend.config.settings import idle_rules
 from gblend.methods import Method, RunSpec, find_method, is_custom, with_needed_runs
+from gblend.methods.average import Average
 from gblend.methods.base import Unimodal
 from gblend.methods.own_settings import SETTINGS, with_own_settings
 from gblend.methods.planning import METHOD_SETTINGS, ignored_by_solver
@@ -75,6 +77,7 @@ def _unused_by_run(name: str, config: TrainConfig, facts: RunFacts) -> dict[str,
     groups += _of_encoders(config, read, facts)
     groups += _of_fusion(method, config)
     groups += _of_training(config, facts)
+    groups += _of_rules(method, config, facts)
     groups.append((ignored_by_solver(name, SETTINGS), "without gradient steps"))
     unused: dict[str, str] = {}
     for settings, reason in groups:
@@ -180,6 +183,15 @@ def _of_training(config: TrainConfig, facts: RunFacts) -> Unused:
         yield ["blend.train_on"], "with a split val, or with a --blend.holdout-share above 0"
     if not facts.trains_encoders:
         yield _of_blend(ON_ENCODERS), "with frozen encoders"
+
+
+def _of_rules(method: Method, config: TrainConfig, facts: RunFacts) -> Unused:
+    idle = idle_rules(config.to_json())
+    yield idle & {"keep_epoch_0", "model.fitted_features"}, "without --model.head-init regression"
+    yield idle & {"model.block_order"}, "with the built-in encoders"
+    yield idle & {"stand_in"}, "without --missing zero, or with --modality-dropout"
+    if method.heads != "all" or isinstance(method, Average) or len(facts.modalities) == 1:
+        yield ["stand_in"], "with the chosen methods"
 
 
 def _of_method(method: Method, config: TrainConfig) -> Unused:

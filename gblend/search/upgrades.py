@@ -8,7 +8,7 @@ from functools import cache
 from typing import Any
 
 from gblend.config.compute_config import GPU_SETTINGS
-from gblend.config.settings import LATER_SETTINGS
+from gblend.config.settings import LATER_SETTINGS, RULES
 from gblend.config.versions import HOLDOUT_LIMIT, RIVALS, VERSION_KEY, former_defaults, former_model, version_of
 from gblend.methods import Equal, Online, method_of_row
 from gblend.schemas.run import CONFIG_FILE, RESULT_FILE
@@ -38,13 +38,16 @@ def upgrade_schedule(path: str, values: Mapping[str, Any], *, for_gpus: bool) ->
 
     ``for_gpus`` leaves out what ``--gpus`` may have chosen in a search of 0.5.0, which did not record that.
     """
-    settings, about = dict(values["settings"]), values.get("about", {})
+    settings = dict(values["settings"])
+    about = values.get("about", {})
     version = _schedule_version(path, values)
     recipe = about.get("recipe", "")
     has_multi_label = not {"mAP", MEAN_OF_TASKS}.isdisjoint(about.get("val", ()))
     former = former_defaults(version, recipe=recipe, has_multi_label=has_multi_label)
     for name in former_model(version, recipe=recipe):  # They must not replace a custom recipe's, or a source run's.
         del former[name]
+    for name in RULES:  # No search chose them, so new work gets today's.
+        former.pop(name, None)
     former.pop(HOLDOUT_LIMIT, None)  # The size of V is a choice of clips.
     if not method_of_row(values["method"]).has_former_variant:
         former.pop(RIVALS, None)

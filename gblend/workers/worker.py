@@ -86,7 +86,6 @@ class WorkerProcess:
                 label=plan.label,
                 logs_scores=True,
                 group=plan.group,
-                settings_version=plan.settings_version,
             )
             self._opened = plan, runner
         return self._opened[1]

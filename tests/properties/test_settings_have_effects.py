@@ -11,14 +11,17 @@ from typing import Literal, get_args, get_origin
 
 import pytest
 
-from gblend.config.settings import setting_names
+from gblend.config.settings import RULES, setting_names
 from gblend.methods.names import BUILT_IN
 from tests.support.cases import share
 from tests.support.setting_setups import TINY, Setup, Trials
 
 pytestmark = [pytest.mark.in_process, pytest.mark.slow]
 
-SETTINGS = [name for name in setting_names(TINY) if name.startswith(("input.", "model.", "optim.", "loss.", "blend."))]
+SECTIONS = ("input.", "model.", "optim.", "loss.", "blend.")
+
+SETTINGS = [name for name in setting_names(TINY) if name.startswith(SECTIONS) and name not in RULES]
+"""``tests/gblend/runs/test_fitted_start.py`` has the data on which each of the rules has an effect."""
 
 EXCEPTIONS = {
     "blend.probes": "It decides where probes train, and promises the same weights.",

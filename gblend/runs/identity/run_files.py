@@ -8,14 +8,14 @@ from typing import Any, TypeVar
 from gblend.config import TrainConfig
 from gblend.config.roles import Role, names_with
 from gblend.config.settings import flatten_settings
-from gblend.config.versions import FITTED_START, VERSION, VERSION_KEY, version_of
+from gblend.config.versions import VERSION, VERSION_KEY, version_of
 from gblend.data.run_data import RunData
 from gblend.errors import InputError
 from gblend.methods import RunSpec
 from gblend.runs.identity.dataset_location import DatasetLocation, describe_other_dataset, warn_of_replaced_contents
 from gblend.runs.identity.same_work import CODE, code_checksums, work_changes
 from gblend.runs.identity.starting_weights import describe_weights, source_path
-from gblend.schemas.run import CONFIG_FILE, RESULT_FILE, SEARCH_FILE, RunResult, run_result
+from gblend.schemas.run import CONFIG_FILE, RESULT_FILE, RunResult, run_result
 from gblend.scoring.compared_by import as_compared
 from gblend.storage.documents import read_object
 from gblend.storage.files import delete, exists, list_directory
@@ -58,21 +58,6 @@ def run_settings(spec: RunSpec, config: TrainConfig, data: RunData, data_path: s
         **describe_weights(config),
         **({CODE: [[*each] for each in code.items()]} if code else {}),
     }
-
-
-def version_of_job(group: str, runs: Iterable[str]) -> int:
-    """Return the settings version of a new run, given its comparison or search and the directories of its job.
-
-    In work that an earlier release began, it trains like the other runs, whose checkpoints it may also take over. The
-    defaults of still earlier versions are kept as settings.
-    """
-    files = [f"{directory}/{CONFIG_FILE}" for directory in runs]
-    if group:
-        folders = (f"{group}/runs", f"{group}/probes")
-        files += [f"{group}/{SEARCH_FILE}"]
-        files += [f"{folder}/{name}/{CONFIG_FILE}" for folder in folders for name in list_directory(folder)]
-    first = next(filter(exists, files), None)  # All are on the same side of `FITTED_START`.
-    return FITTED_START - 1 if first and version_of(read_object(first)) < FITTED_START else VERSION
 
 
 def identifying_settings(settings: Mapping[str, Any]) -> dict[str, Any]:

@@ -8,7 +8,7 @@ from gblend.config.code_checksum import checksum_of_code, is_custom_code, requir
 from gblend.config.custom_code import import_object
 from gblend.config.settings import Settings, flatten_settings, setting_differences, with_defaults
 from gblend.config.upgrades import former_checksum_in_runs
-from gblend.config.versions import BASE_RECIPE, HOLDOUT_LIMIT, VERSION_KEY, unchosen_settings
+from gblend.config.versions import BASE_RECIPE, HOLDOUT_LIMIT, VERSION_KEY, former_rules, unchosen_settings, version_of
 from gblend.methods import find_method, is_custom
 from gblend.runs.identity.starting_weights import WEIGHT_CHECKSUMS, compare_weights
 from gblend.runs.upgrades import FORMER_CODE, former_code_checksums
@@ -94,12 +94,16 @@ def work_changes(stored: Settings, now: Settings, *, weights_may_move: bool = Tr
 
     Both arguments may be nested or flat. A setting that the stored work lacks had its default then.
     """
-    before, after = flatten_settings(stored), flatten_settings(now)
-    before = {name: value for name, value in flatten_settings(with_defaults({})).items() if name in after} | before
+    after = flatten_settings(now)
+    defaults = {name: value for name, value in flatten_settings(with_defaults({})).items() if name in after}
+    rules = former_rules(version_of(stored))
+    before = defaults | flatten_settings(stored) | rules
     weight_changes, compared = compare_weights(before, after)
     if WEIGHT_CHECKSUMS in before and not weights_may_move:
         compared = [WEIGHT_CHECKSUMS]
     ignored = {*OF_DATA, *CODE_KEYS, *compared, *unchosen_settings(stored), VERSION_KEY, BASE_RECIPE}
+    # A program that is older than a rule's setting passes its default, and the work keeps its former value.
+    ignored |= {name for name in rules if after.get(name) == defaults.get(name)}
     if after.get("micro_batches", 0) > before.get("micro_batches", 1):  # Work continues after a GPU was out of memory.
         ignored.add("micro_batches")
     old, new = (_without(each, ignored) for each in (before, after))

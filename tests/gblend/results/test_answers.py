@@ -166,8 +166,8 @@ def test_a_test_split_at_the_level_of_guessing_is_named_and_keeps_the_choice(com
 
 def test_returns_to_epoch_0_and_heads_that_stood_in_are_counted(compare):
     heads = {"audio": score(0.5, count=190), "fused": score(0.7)}
-    equal = replace(run("equal", 0.7), heads=tuple(heads), scores={"test": heads}, needed_modalities=("audio",))
-    text = compare(run("naive", 0.6, kept_epoch=0, needed_modalities=("audio",)), equal).to_text(brief=True)
+    equal = replace(run("equal", 0.7), heads=tuple(heads), scores={"test": heads}, stand_in_without=("audio",))
+    text = compare(run("naive", 0.6, kept_epoch=0, stand_in_without=("audio",)), equal).to_text(brief=True)
     assert "2 runs (naive) returned to epoch 0" in text
     assert "runs at epoch 0" in text
     assert "In 2 runs (equal), other heads stood in" in text

@@ -10,13 +10,14 @@ import torch
 
 import gblend as gb
 from gblend.api.settings import resolve_config
+from gblend.config.settings import RULES, flatten_settings, nest_settings
 from gblend.data.batches import Batch
 from gblend.methods import RunSpec
 from gblend.methods.ogm_ge import score_sums
 from gblend.networks.backbones.encoder import load_backbone, train_as_measured
 from gblend.networks.model import make_model
 from gblend.process.logs import redirect_log
-from gblend.report.commands import final_settings
+from gblend.report.commands import changed_flags, final_settings, next_commands
 from gblend.results.run_notes import was_still_improving
 from gblend.runs.finished_runs import read_run
 from gblend.runs.runner import Runner
@@ -56,11 +57,12 @@ def result_of(directory):
     return read_run(str(directory)).result
 
 
-def begin_as_release_0_7_0(train, directory):
-    """Leave a directory as a run of that release does that is stopped before its first checkpoint."""
+def begin_as_earlier_release(train, directory, version=5):
+    """Leave a directory as a run of an earlier release does that is stopped before its first checkpoint."""
     stop_before(train, "start: measure the run")
-    settings = json.loads((directory / "config.json").read_text()) | {"settings_version": 5}
-    (directory / "config.json").write_text(json.dumps(settings))
+    stored = flatten_settings(json.loads((directory / "config.json").read_text()))
+    settings = {name: value for name, value in stored.items() if name not in RULES} | {"settings_version": version}
+    (directory / "config.json").write_text(json.dumps(nest_settings(settings)))
 
 
 @pytest.mark.parametrize(
@@ -85,6 +87,32 @@ def test_a_run_that_training_spoils_ends_with_the_model_of_epoch_0(vectors, tmp_
     gb.fit(vectors, FITTED.with_settings(settings), method=method, out=tmp_path / "still", compute=HERE)
     for name, values in parameters(tmp_path / "still").items():
         torch.testing.assert_close(parameters(tmp_path / "run")[name], values)
+
+
+@pytest.mark.parametrize(("patience", "kept_epochs"), [(0, [None]), (1, [1, 2])])
+def test_the_return_to_epoch_0_can_be_turned_off(vectors, tmp_path, patience, kept_epochs):
+    config = SPOILED.with_settings({"keep_epoch_0": "never", "patience": patience})
+    run = gb.fit(vectors, config, out=tmp_path, compute=HERE)
+    assert result_of(tmp_path).kept_epoch in kept_epochs
+    assert run.scores["val"] < history_of(tmp_path)[0].heldout["fused"].value
+    assert "epoch 0" not in str(run)
+
+
+@pytest.mark.parametrize("patience", [0, 1])
+def test_the_model_of_epoch_0_can_be_asked_for(vectors, tmp_path, patience):
+    spoiled = gb.fit(vectors, SPOILED, out=tmp_path / "spoiled", compute=HERE)
+    assert "--keep-epoch-0" in str(spoiled.evaluate(compute=HERE).to_json()["notes"])
+    config = FITTED.with_settings({"keep_epoch_0": "always", "optim.learning_rate": 1e-5, "patience": patience})
+    gb.fit(vectors, config, out=tmp_path / "asked", compute=HERE)
+    torch.testing.assert_close(parameters(tmp_path / "asked"), parameters(tmp_path / "spoiled"), rtol=0, atol=0)
+    train, _ = next_commands(read_run(spoiled.path), data=vectors.path, out="final", compute=HERE)
+    assert "linear+equal" not in train  # It refuses fitted heads.
+
+
+@pytest.mark.parametrize(("name", "value"), [("keep_epoch_0", "always"), ("stand_in", "never")])
+def test_a_rule_that_cannot_apply_gets_a_warning(vectors, tmp_path, caplog, name, value):
+    gb.fit(vectors, FITTED.with_settings({"model.head_init": "random", name: value}), out=tmp_path, compute=HERE)
+    assert f"--{name.replace('_', '-')} has no effect without" in caplog.text
 
 
 def test_random_heads_are_never_kept_and_neither_are_fitted_ones_that_training_matches(vectors, tmp_path):
@@ -140,7 +168,7 @@ def test_the_advice_after_a_run_that_keeps_epoch_0_is_not_to_train_more(vectors,
     assert final_settings(run, vectors.path)["optim"]["learning_rate"] == 3.0
     without_val = write_dataset(tmp_path / "data", {"train": [gradient_clip("only")]})
     settings = final_settings(run, without_val)
-    assert (settings["epochs"], settings["patience"], settings["optim"]["learning_rate"]) == (1, 0, 1e-12)
+    assert (settings["epochs"], settings["patience"], settings["keep_epoch_0"]) == (1, 0, "always")
 
 
 def test_layers_with_dropout_of_their_own_train_on_the_features_of_eval_mode():
@@ -171,7 +199,7 @@ def far_from_zero(lacking=()):
     return {"a": a.astype(np.float32), "b": b}
 
 
-WITH_ZEROS = FITTED.with_settings({"missing": "zero"})
+WITH_ZEROS = FITTED.with_settings({"missing": "zero", "stand_in": "always"})
 
 
 @pytest.mark.parametrize("settings", [{}, {"model.head_init": "random", "optim.learning_rate": 0.01}])
@@ -188,6 +216,56 @@ def test_the_head_of_the_remaining_modality_predicts_if_hardly_any_training_clip
     (evaluation,) = tmp_path.glob("run/evaluation/test-*.json")
     heads = json.loads(evaluation.read_text())["heads"]
     assert heads["fused"] == heads["a"]
+
+
+@pytest.fixture(scope="module")
+def exclusive_or(tmp_path_factory):
+    """The class needs a and b together. c is noise, which 5 % of the clips lack."""
+    rng = np.random.default_rng(0)
+    bits = rng.integers(2, size=(2, len(SPLITS)))
+    a, b = (rng.normal(0, 0.1, (len(SPLITS), 4)) + each[:, None] for each in bits)
+    c = [None if at % 20 == 0 else row for at, row in enumerate(rng.normal(size=(len(SPLITS), 2)))]
+    labels = {"label": [f"class{each}" for each in bits[0] ^ bits[1]]}
+    return write_features(tmp_path_factory.mktemp("exclusive-or"), {"a": a, "b": b, "c": c}, labels)
+
+
+INTERACTION = gb.recipes.features().with_settings({"missing": "zero", "epochs": 2, "model.fused_layers": 2})
+
+
+def test_no_head_stands_in_for_a_fused_head_that_is_better_on_the_holdout_clips(exclusive_or, tmp_path):
+    with gb.fit(exclusive_or, INTERACTION, out=tmp_path, compute=HERE) as run:
+        (prediction,) = run.predict({"a": np.ones((1, 4), np.float32), "b": np.zeros((1, 4), np.float32)})
+    assert result_of(tmp_path).without["c"]["test"]["fused"].value > 0.95
+    assert (prediction.label, prediction.note_kinds) == ("class1", ())
+    assert "--stand-in" not in str(run.evaluate(compute=HERE).to_json()["notes"])
+
+
+def test_work_of_release_0_8_0_keeps_its_stand_in_and_refuses_another(exclusive_or, tmp_path):
+    def compare(config=INTERACTION):
+        return gb.compare(exclusive_or, config, methods=["equal"], seeds=[0, 1], out=tmp_path, compute=HERE)
+
+    begin_as_earlier_release(compare, tmp_path / "runs" / "equal-s0", version=6)
+    comparison = compare()
+    assert "In 2 runs (equal), other heads stood in" in " ".join(str(comparison).split())
+    for run in comparison.runs:
+        assert result_of(run.path).without["c"]["test"]["fused"].value < 0.85
+        assert "--stand-in always" in " ".join(changed_flags(read_run(run.path).config))
+    with pytest.raises(gb.InputError, match=r"stand_in is never, and an earlier release .* with always"):
+        compare(INTERACTION.with_settings({"stand_in": "never"}))
+
+
+@pytest.mark.parametrize(("setting", "stands_in"), [("if-better", True), ("never", False)])
+def test_other_heads_stand_in_for_a_fused_head_that_is_worse_unless_that_is_turned_off(tmp_path, setting, stands_in):
+    """b measures the noise in a, so a fused head that subtracts it is overconfident without b."""
+    rng = np.random.default_rng(0)
+    noise = rng.normal(size=(len(LABELS), 3))
+    a = np.hstack([np.eye(3)[LABELS] + 2 * noise, 2.5 * np.eye(3)[LABELS] + rng.normal(size=noise.shape)])
+    b = [None if split == "test" else row for split, row in zip(SPLITS, noise, strict=True)]
+    config = WITH_ZEROS.with_settings({"stand_in": setting, "model.tensor_encoder": "none"})
+    run = gb.fit(write_features(tmp_path, {"a": a, "b": b}), config, out=tmp_path / "run", compute=HERE)
+    scores = result_of(run.path).scores["test"]
+    assert scores["fused"] == scores["a"] if stands_in else scores["fused"].loss_nats > scores["a"].loss_nats
+    assert ("On the 60 clips without b" in str(run.evaluate(compute=HERE).to_json()["notes"])) == stands_in
 
 
 def test_it_also_predicts_for_a_refitted_head(tmp_path):
@@ -261,7 +339,7 @@ def both_encoders(folder, visual="xclip", **changes):
 
 def test_a_video_without_audio_gets_the_head_of_rgb_or_else_a_note(videos, tmp_path):
     path = write_media(tmp_path / "silent.mkv", pts_s=steady(0.4), image=lambda _: image(RED))
-    config, predictions = both_encoders(tmp_path, "siglip"), {}
+    config, predictions = both_encoders(tmp_path, "siglip", stand_in="always"), {}
     for method in ("equal", "naive"):
         with gb.fit(videos, config, method=method, out=tmp_path / method, compute=HERE) as run:
             (predictions[method],) = run.predict([path])
@@ -311,11 +389,11 @@ def test_a_run_of_an_earlier_release_continues_with_its_layers_and_its_last_epoc
     def train():
         return gb.fit(videos, config, out=tmp_path / "run", compute=HERE)
 
-    begin_as_release_0_7_0(train, tmp_path / "run")
+    begin_as_earlier_release(train, tmp_path / "run")
     stop_before(train, "epochs: step", times=2)
     train()
     result, stored = result_of(tmp_path / "run"), parameters(tmp_path / "run")
-    assert (result.kept_epoch, result.needed_modalities) == (None, ())
+    assert (result.kept_epoch, result.stand_in_without) == (None, ())
     assert result.scores["val"]["fused"].value < history_of(tmp_path / "run")[0].heldout["fused"].value
     start = make_model(config.modalities, 3, config.model, seed=0).state_dict()
     first_norm = "encoders.rgb.network.model.vision_model.pre_layernorm.weight"
@@ -327,18 +405,19 @@ def test_new_runs_of_a_comparison_that_an_earlier_release_began_train_like_its_o
     def compare():
         return gb.compare(vectors, SPOILED, methods=["equal"], seeds=[0, 1], out=tmp_path, compute=HERE)
 
-    begin_as_release_0_7_0(compare, tmp_path / "runs" / "equal-s0")
+    begin_as_earlier_release(compare, tmp_path / "runs" / "equal-s0")
     compare()
     assert [result_of(tmp_path / "runs" / f"equal-s{seed}").kept_epoch for seed in (0, 1)] == [None, None]
 
 
-def test_a_run_that_an_earlier_release_stopped_in_its_first_needed_run_continues_in_one_version(vectors, tmp_path):
+def test_a_run_that_an_earlier_release_stopped_in_its_first_needed_run_keeps_its_rules(vectors, tmp_path):
     def train():
         return gb.fit(vectors, FITTED, method="pretrain+equal", out=tmp_path, compute=HERE)
 
-    begin_as_release_0_7_0(train, tmp_path / "probes" / "uni-a-s0")
+    begin_as_earlier_release(train, tmp_path / "probes" / "uni-a-s0")
     train()
-    assert [json.loads(file.read_text())["settings_version"] for file in tmp_path.rglob("config.json")] == [5] * 3
+    configs = [read_run(str(file.parent)).config for file in tmp_path.rglob("config.json")]
+    assert [config["model"]["fitted_features"] for config in configs] == ["train"] * 3
 
 
 def test_the_last_block_of_a_loaded_custom_encoder_is_the_one_that_runs_last(vectors, tmp_path):
