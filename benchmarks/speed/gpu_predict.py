@@ -42,7 +42,12 @@ RELEASE, RELEASE_COMMIT = "0.7.0", "f77ecda8"
 
 WINDOWS, HEADROOM = 10, 1.3
 
-MAX_PASSES, MAX_THREAD_RATIO, MAX_CPU_RATIO, MIN_BUSY_SHARE = 1.0, 0.1, 0.8, 0.85
+MAX_PASSES = 1.0
+MAX_THREAD_RATIO = 0.1
+MIN_BUSY_SHARE = 0.85
+
+MAX_CPU_RATIO = 0.95
+"""Decoding alone takes 0.77, and the predictions depend on its codecs and color conversions."""
 
 CLASSIFIER = "resnet50.a1_in1k"
 
