@@ -1,13 +1,10 @@
 """Asks what Gradient-Blending gains for its CPU time, with and without probes.
 
-    python -m benchmarks.blending_worth DIGITS... [--resnets DATASET[:FOLDS]...] --out DIR [--figure FILE] [--check]
-    python -m benchmarks.blending_worth --sources DATASET:FOLDS --out DIR
+    python -m benchmarks.blending_worth DIGITS... --out DIR [--figure FILE] [--check]
 
 Each of DIGITS is a composition of `benchmarks.studies.digit_clips`, which gives the four tasks of
 `benchmarks.studies.when_blending`. The three main methods take the learning rate that is best on val, and each variant
-that of its main method. ``--resnets`` trains the main methods with ``small-cpu`` on datasets of frames and log-mel,
-with five seeds, or with one for each of five folds. ``--sources`` also compares them with ``naive`` and with each
-modality alone (unseen_sources.py), and draws their loss weights. The same command continues after a stop.
+that of its main method. The same command continues after a stop.
 """
 
 import argparse
@@ -24,13 +21,11 @@ from statistics import fmean
 import matplotlib.figure
 import numpy as np
 
-import gblend as gb
 from benchmarks.shared.intervals import gain, mean_hits
 from benchmarks.shared.table import table
-from benchmarks.studies import unseen_sources
 from benchmarks.studies.digit_clips import SNR_DB
 from benchmarks.studies.digit_models import digit_dataset
-from benchmarks.studies.digit_runs import RATES, SEEDS, Row, Setup, scores_of, train_runs
+from benchmarks.studies.digit_runs import RATES, Row, Setup
 from gblend.results.paired_interval import Interval
 from gblend.results.text_format import with_interval
 
@@ -69,18 +64,6 @@ def digit_task(setup: Setup) -> Task:
     rows = {title: setup.tuned(method) for title, method in MAIN.items()}
     return with_stack(
         rows | {title: setup.at_rate(method, rows[main].rate) for title, (method, main) in VARIANTS.items()}
-    )
-
-
-def resnet_task(dataset: str, out: Path) -> Task:
-    data, _, folds = dataset.partition(":")
-    base = gb.recipes.small_cpu().with_settings({"predict_by": "fused", "blend.refit_epochs": 0})
-    configs = {seed: replace(base, fold=folds and f"{folds}={seed}") for seed in SEEDS}
-    return with_stack(
-        {
-            title: scores_of([run for seed in SEEDS for run in train_runs(data, configs[seed], method, [seed], out)])
-            for title, method in MAIN.items()
-        }
     )
 
 
@@ -137,41 +120,20 @@ def write_figure(compositions: Mapping[str, Sequence[Task]], times: Mapping[str,
         axes.spines[["top", "right"]].set_visible(False)
     panels[0].set_ylabel("test accuracy, mean of four tasks")
     figure.legend(*panels[0].get_legend_handles_labels(), frameon=False, loc="outside right center")
-    save_figure(figure, path)
-
-
-def save_figure(figure: matplotlib.figure.Figure, path: Path) -> None:
     with matplotlib.rc_context({"svg.fonttype": "none", "svg.hashsalt": "gblend"}):
         figure.savefig(path, metadata={"Date": None} if path.suffix == ".svg" else None)
 
 
-def study_sources(data: str, column: str, out: Path) -> None:
-    folds = unseen_sources.train_folds(data, column, MAIN, out=out)
-    print(unseen_sources.scores_text(folds), end="\n\n")
-    print(unseen_sources.weights_text(folds, [ONLINE, NO_PROBES]), end="\n\n", flush=True)
-    save_figure(unseen_sources.weights_figure(folds, [ONLINE, NO_PROBES]), out / "weights.svg")
-
-
 def main() -> int:
     parser = argparse.ArgumentParser(description=(__doc__ or "").splitlines()[0])
-    parser.add_argument("digits", type=Path, nargs="*", help="folders with weak-audio and both")
-    parser.add_argument("--resnets", nargs="*", default=[], metavar="DATASET[:FOLDS]", help="folds are numbered 0 to 4")
-    parser.add_argument("--sources", metavar="DATASET:FOLDS", help="a dataset whose folds have whole sources")
+    parser.add_argument("digits", type=Path, nargs="+", help="folders with weak-audio and both")
     parser.add_argument("--out", type=Path, required=True, help="directory that keeps the runs")
     parser.add_argument("--figure", type=Path, help="image file to write; default: worth.svg in --out")
     parser.add_argument("--check", action="store_true", help="exit with 1 if the gain or the time misses its limit")
     args = parser.parse_args()
-    if not args.digits and (args.resnets or args.figure or args.check or not args.sources):
-        parser.error("give folders of digits; only --sources needs none")
     logging.getLogger("gblend").setLevel(logging.ERROR)  # High rates do not learn, as intended.
-    if args.sources:
-        data, _, column = args.sources.rpartition(":")
-        if not (data and column):
-            parser.error(f"--sources must be DATASET:FOLDS, with the name of a column of folds, got {args.sources!r}")
-        study_sources(data, column, args.out / "sources")
-    if not args.digits:
-        return 0
-    compositions, setups = dict[str, list[Task]](), list[Setup]()
+    compositions = dict[str, list[Task]]()
+    setups = list[Setup]()
     for folder in args.digits:
         tasks = {}
         for level, optimizer in product(SNR_DB, RATES):
@@ -182,9 +144,6 @@ def main() -> int:
         compositions[folder.name] = list(tasks.values())
         columns = {name: [task] for name, task in tasks.items()} | {"mean": compositions[folder.name]}
         print(f"{folder.name}\n{gains_text(columns)}\n", flush=True)
-    for dataset in args.resnets:
-        name = Path(dataset.partition(":")[0]).name
-        print(f"{gains_text({f'ResNets, {name}': [resnet_task(dataset, args.out / name)]})}\n", flush=True)
     every = [task for tasks in compositions.values() for task in tasks]
     times = cpu_times(setups[-1], every[-1][EQUAL].rate)
     gains = {title: fmean(mean_by_seed(every, title)) - fmean(mean_by_seed(every, EQUAL)) for title in times}
