@@ -28,7 +28,8 @@ from .errors import ClusterError, GblendError, InputError, JobError, StoreError
 from .inference.export.clip_classifier import ClipClassifier, load_network
 from .inference.prediction import Prediction
 from .methods import Method, RunSpec, SuperEpoch
-from .networks.model import BlendModel, make_model
+from .networks.make_model import make_model
+from .networks.model import BlendModel
 from .ogr import BlendWeights, LossPair, blend_weights
 from .online_blend import OnlineBlend, Probe
 from .results.model_score import ModelScore
@@ -42,7 +43,7 @@ from .search.trial_config import TrialConfig
 from .training.hook_arguments import Epoch, ForwardPass, Step
 from .training.loop import EpochRange, train
 from .training.loss import blended_loss
-from .training.measure import ClipOutputs
+from .training.outputs import ClipOutputs
 from .training.step_hooks import StepHook
 
 __version__: str

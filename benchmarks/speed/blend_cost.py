@@ -37,7 +37,7 @@ from gblend.config.blend_config import PAPER, ROBUST
 from gblend.data.run_data import RunData, load_run_data
 from gblend.data.stored_clip_dataset import Sample, WindowDataset, WindowIndex
 from gblend.methods import RunSpec
-from gblend.networks.model import make_model
+from gblend.networks.make_model import make_model
 from gblend.recipes import small_cpu
 from gblend.runs.trainer import Trainer
 from gblend.schemas import FeatureSpec, RgbSpec, Task

@@ -37,7 +37,8 @@ from gblend.data.run_data import RunData, load_run_data
 from gblend.data.shared_loader import LoaderSettings
 from gblend.data.stored_clip_dataset import WindowDataset
 from gblend.methods import RunSpec
-from gblend.networks.model import BlendModel, make_model
+from gblend.networks.make_model import make_model
+from gblend.networks.model import BlendModel
 from gblend.pipelines.annotations import from_csv
 from gblend.pipelines.build_manifest import build_manifest
 from gblend.pipelines.dataset import PreprocessConfig, preprocess

@@ -50,12 +50,13 @@ class Encoder(nn.Module):
 
 
 def _convert_few_pixels() -> None:
-    to_inputs = measure.to_inputs
+    module: Any = sys.modules.get("gblend.training.forward_pass", measure)  # 0.7.0 has only the latter.
+    to_inputs = module.to_inputs
 
     def of_few_pixels(arrays: Mapping[str, Tensor], *arguments: Any) -> dict[str, Tensor]:
         return to_inputs({**arrays, "rgb": arrays["rgb"][:, :, ::EVERY_PX, ::EVERY_PX]}, *arguments)
 
-    measure.to_inputs = of_few_pixels
+    module.to_inputs = of_few_pixels
 
 
 def train(videos: str, name: str, out: str) -> None:

@@ -40,7 +40,8 @@ from benchmarks.speed.waiting import waiting_rows
 from gblend.config import ComputeConfig, EncodersConfig, TrainConfig
 from gblend.data.inputs import to_inputs
 from gblend.data.run_data import RunData
-from gblend.networks.model import BlendModel, make_model
+from gblend.networks.make_model import make_model
+from gblend.networks.model import BlendModel
 from gblend.networks.prepare import prepare_for_training
 from gblend.recipes import RECIPES
 from gblend.schemas import FeatureSpec

@@ -27,7 +27,8 @@ from gblend.data.batches import Batch
 from gblend.data.inputs import to_inputs
 from gblend.data.randomness import Randomness
 from gblend.networks.batch_norm import sync_batch_norm
-from gblend.networks.model import BlendModel, make_model
+from gblend.networks.make_model import make_model
+from gblend.networks.model import BlendModel
 from gblend.recipes import paper_r3d50
 from gblend.schemas import FeatureSpec, Task
 from gblend.training.hook_arguments import StepPosition
@@ -167,7 +168,7 @@ def count_measurements() -> tuple[Traffic, Traffic]:
         inputs, labels = plain_transfer(batch)
         torch.stack([F.cross_entropy(logits, labels) for logits in model(inputs).values()]).cpu()
 
-    with mock.patch("gblend.training.measure._load_clips", return_value=iter([batch])):
+    with mock.patch("gblend.training.forward_pass._load_clips", return_value=iter([batch])):
         return count(lambda: measure(model, mock.MagicMock(tasks={}), range(CLIPS), spec=SPEC)), count(plain)
 
 

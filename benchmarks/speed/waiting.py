@@ -18,7 +18,7 @@ from benchmarks.speed.loader import Task
 from gblend.data.batches import training_loader
 from gblend.data.run_data import load_run_data
 from gblend.data.shared_loader import LoaderSettings
-from gblend.networks.model import make_model
+from gblend.networks.make_model import make_model
 from gblend.training.loop import EpochRange, train
 
 EPOCHS_BEFORE = 20

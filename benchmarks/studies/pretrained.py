@@ -49,7 +49,7 @@ from gblend.runs.source_run import start_model
 from gblend.schemas.features import RgbSpec, WaveformSpec
 from gblend.storage.dataset_files import read_dataset_info
 from gblend.training.feature_pass import mean_features
-from gblend.training.measure import measure_features
+from gblend.training.outputs import measure_features
 from gblend.workers.cross_validation import all_clips
 
 SIDE_PX, FRAMES, AUDIO_S = 112, 4, 5

@@ -144,6 +144,8 @@ NAMES = {
     },
     "gblend.data.choose_window": {"sound_mask": "window_audio_mask"},
     "gblend.networks.fusion": {"fused_head": "gblend.networks.fused_head.fused_head"},
+    "gblend.networks.model": {"make_model": "gblend.networks.make_model.make_model"},
+    "gblend.training.measure": {"ClipOutputs": "gblend.training.outputs.ClipOutputs"},
     "gblend.jobs.cli": {"split_speech": "split_output_flags"},
     "gblend.pipelines.sources.build": {"Places": "ManifestPaths"},
     "gblend.process.progress": {

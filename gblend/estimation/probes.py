@@ -16,7 +16,8 @@ from gblend.data.run_data import RunData
 from gblend.errors import InputError
 from gblend.estimation.estimate_weights import ProbeLosses, probe_losses
 from gblend.networks import distributed
-from gblend.networks.model import BlendModel, make_model
+from gblend.networks.make_model import make_model
+from gblend.networks.model import BlendModel
 from gblend.networks.prepare import prepare_for_training
 from gblend.schemas.features import fingerprint_of
 from gblend.schemas.heads import branch_of

@@ -34,7 +34,7 @@ from gblend.pipelines.decoding.clip_types import DecodeJob, one_line
 from gblend.process.machine_limits import count_cores, cpu_limit
 from gblend.schemas.heads import head_name
 from gblend.scoring.head_outputs import HeadOutputs, average_views
-from gblend.training.measure import MEASURE_BATCH, branches_with_refit
+from gblend.training.forward_pass import MEASURE_BATCH, branches_with_refit
 
 logger = logging.getLogger(__name__)
 

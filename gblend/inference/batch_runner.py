@@ -20,7 +20,7 @@ from gblend.data.stream_loader import StreamLoader
 from gblend.inference.clip_prediction import as_dataset
 from gblend.inference.computing import clearing_frames, computing
 from gblend.runs.trained_network import TrainedNetwork
-from gblend.training.measure import MEASURE_BATCH, fitting_gpu, measure_batch
+from gblend.training.forward_pass import MEASURE_BATCH, fitting_gpu, measure_batch
 
 READY_BATCHES = 6
 """Batches that may wait for the model, besides one in each loader process."""

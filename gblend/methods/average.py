@@ -14,14 +14,15 @@ from gblend.methods.base import Method
 from gblend.methods.linear import Linear, choose_fits, fit_again, reads_features, regression_layer
 from gblend.networks import distributed
 from gblend.networks.average import BothLogits, MeanProbability, average_model, load_members
-from gblend.networks.model import BlendModel, make_model
+from gblend.networks.make_model import make_model
+from gblend.networks.model import BlendModel
 from gblend.schemas import Task
 from gblend.schemas.heads import FUSED, head_name
 from gblend.scoring.temperature import fit_temperature
 from gblend.training.feature_pass import fit_pooling, start_at_class_frequencies
 from gblend.training.loop import EpochRange, make_optimizer, train_networks
 from gblend.training.loss import labelled
-from gblend.training.measure import measure_features
+from gblend.training.outputs import measure_features
 from gblend.training.train_state import Learner, TrainState
 
 

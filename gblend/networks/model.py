@@ -13,40 +13,29 @@ any other fusion, and its gradient reaches no other modality. Other fusions have
 import copy
 from collections.abc import Callable, Collection, Iterator, Mapping
 from contextlib import AbstractContextManager, contextmanager, nullcontext
-from dataclasses import replace
 from typing import Any, cast
 
 import torch
 from torch import Tensor, nn
 from torch._functorch import config as aot_autograd_config
 
-from gblend.config import EncodersConfig, ModelConfig
-from gblend.config.model_config import FINE_TUNING
-from gblend.config.settings import nest_settings
-from gblend.config.versions import VERSION, former_rules
+from gblend.aliases import old_names
+from gblend.config import EncodersConfig
 from gblend.errors import InputError
 from gblend.networks.backbones.encoder import (
     AS_MEASURED,
     FINE_TUNED,
-    PretrainedEncoder,
     freeze,
     is_pretrained,
     train_as_measured,
 )
 from gblend.networks.backbones.forward_order import forward_order
-from gblend.networks.batch_norm import must_call
-from gblend.networks.encoders import DIMS, make_encoder
-from gblend.networks.fused_head import fused_head
 from gblend.networks.fusion import (
-    FEATURE_MEANS,
-    LATE_FUSIONS,
     Concat,
     FillingFusion,
-    MidConcat,
-    make_late_fusion,
 )
+from gblend.networks.presence import apply_where_present, keep_clips
 from gblend.networks.resnet import Trunk
-from gblend.networks.resnet3d import last_stages
 from gblend.schemas.heads import FUSED, branch_of, head_name, head_names
 
 RECOMPILE_LIMIT = 64
@@ -213,7 +202,7 @@ class BlendModel(nn.Module):
         """Yield the name of every branch and the input of its head, (batch, dim). Arguments are those of `forward`."""
         masks: Mapping[str, Tensor | None] = dict.fromkeys(self.encoders) if present is None else present
         features = {
-            name: _apply_where_present(masks[name], encoder, inputs[name]) for name, encoder in self.encoders.items()
+            name: apply_where_present(masks[name], encoder, inputs[name]) for name, encoder in self.encoders.items()
         }
         for_fusion = features if before_fusion is None else before_fusion(features)
         for name in self.heads:
@@ -221,7 +210,10 @@ class BlendModel(nn.Module):
             if name == FUSED and self.detached:
                 read = {modality: values.detach() for modality, values in read.items()}
             if name == FUSED and fused is not None:
-                read, known = {modality: _keep(fused[modality], values) for modality, values in read.items()}, fused
+                read, known = (
+                    {modality: keep_clips(fused[modality], values) for modality, values in read.items()},
+                    fused,
+                )
             values = self.head_input(name, read, known)
             if name == FUSED and self.experts:
                 values = torch.cat([values, self._expert_logits(inputs, masks, known)], dim=1)
@@ -289,9 +281,9 @@ class BlendModel(nn.Module):
             values = list(features.values())
             if isinstance(self.fusion, FillingFusion):
                 values = self.fusion.filled(values, [present[name] for name in features])
-            return _apply_where_present(has_any, self.fusion, values)
+            return apply_where_present(has_any, self.fusion, values)
         if head in self.ends:
-            return _apply_where_present(present[head], self.ends[head], features[head])
+            return apply_where_present(present[head], self.ends[head], features[head])
         return features[head]
 
     def add_experts(self, experts: Mapping[str, "BlendModel"]) -> None:
@@ -317,7 +309,7 @@ class BlendModel(nn.Module):
             ((_, features),) = expert.read(inputs, None if mask is None else {name: mask})
             logits = expert.heads[name](features)
             counted = fused[name]
-            total = total + (logits if counted is None else _keep(counted, logits))
+            total = total + (logits if counted is None else keep_clips(counted, logits))
         return total
 
     def compile_parts(self) -> None:
@@ -384,154 +376,4 @@ def eval_mode(model: nn.Module) -> Iterator[None]:
             module.training = was_training
 
 
-def _apply_where_present(present: Tensor | None, module: nn.Module, values: Any) -> Tensor:
-    """Apply a module to the clips that are present (None: all), and return zeros for the others.
-
-    If no clip is present, the module is skipped, unless other workers may wait for this one inside it. The output still
-    has its usual size, so that the result for a clip does not depend on the other clips of the batch. ``values`` are a
-    tensor, or a list of tensors, with the batch as first axis.
-    """
-    if present is None:
-        return module(values)
-    if torch.compiler.is_compiling() and not module.training:
-        # An exported graph cannot depend on the data. In eval mode, clips do not influence each other.
-        outputs = module(values)
-        return torch.where(present.view(-1, *[1] * (outputs.ndim - 1)), outputs, 0.0)
-    reference, is_complete = values[0] if isinstance(values, list) else values, bool(present.all())
-    if not must_call(module, has_clips=is_complete or bool(present.any()), device=reference.device):
-        return reference.new_zeros(len(present), *_output_shape(module, reference))
-    if is_complete:
-        return module(values)
-    positions = present.nonzero()[:, 0].to(reference.device, non_blocking=True)
-    outputs = module([x[positions] for x in values] if isinstance(values, list) else values[positions])
-    return outputs.new_zeros(len(present), *outputs.shape[1:]).index_put((positions,), outputs)
-
-
-def _keep(chosen: Tensor, features: Tensor) -> Tensor:
-    """Replace the features of all clips that are not chosen by zeros."""
-    mask = chosen.to(features.device, non_blocking=True).view(-1, *[1] * (features.ndim - 1))
-    return torch.where(mask, features, 0.0)
-
-
-def _output_shape(module: nn.Module, values: Tensor) -> tuple[int, ...]:
-    """Return the shape of the output for one clip: a vector, or the map of a truncated trunk."""
-    sizes = zip(values.shape[2:], cast(tuple[int, ...], getattr(module, "strides", ())), strict=False)
-    return (cast(int, module.output_dim), *(-(-size // stride) for size, stride in sizes))
-
-
-def make_model(
-    modalities: tuple[str, ...],
-    classes: int | Mapping[str, int],
-    config: ModelConfig,
-    *,
-    seed: int,
-    shapes: Mapping[str, tuple[int, ...]] | None = None,
-    stored: Mapping[str, Tensor] | None = None,
-    architectures: Mapping[str, Tensor] | None = None,
-    settings_version: int = VERSION,
-) -> BlendModel:
-    """Create the joint model. The seed and pre-trained weights alone decide its parameters (phi^0 in the paper).
-
-    Args:
-        modalities: Their names. A model of one modality has a fused head too, which nobody needs.
-        classes: Number of classes; with several tasks, the number per task name.
-        config: Settings of the models.
-        seed: Seed of all random parameters.
-        shapes: Per custom modality, the shape of one clip's input, channels first.
-        stored: State of a model with the same settings, which the caller loads afterwards. Pre-trained encoders are
-            then made without their weights, so nothing is downloaded.
-        architectures: The same for the pre-trained encoders of some modalities: the extra state of each.
-        settings_version: An earlier version brings its ``fitted_features`` and ``block_order``
-            (`gblend.config.versions`).
-
-    Raises:
-        InputError: There is no modality, one comes twice or has no encoder, weights do not fit, or the fusion is not
-            possible with these encoders.
-    """
-    if not modalities or len(set(modalities)) < len(modalities):
-        raise InputError(f"a model needs at least one modality, each once, got {list(modalities)}")
-    custom_shapes = shapes or {}
-    reserved = [name for name in modalities if hasattr(nn.ModuleDict(), name)]
-    if reserved:
-        raise InputError(
-            f"torch has its own use for the name {reserved[0]!r}; give the modality another one "
-            "(`gblend column --name`)"
-        )
-    per_task = {"": classes} if isinstance(classes, int) else dict(classes)
-    outputs = sum(per_task.values())
-    config = replace(config, **nest_settings(former_rules(settings_version)).get("model", {}))
-    with torch.random.fork_rng(devices=[]):
-        torch.default_generator.manual_seed(seed)  # torch.manual_seed would also seed all CUDA devices
-        encoders = {
-            name: make_encoder(
-                name,
-                config,
-                shape=custom_shapes.get(name),
-                architecture=(stored or {}).get(f"encoders.{name}._extra_state", (architectures or {}).get(name)),
-                traces=stored is None and config.block_order == "forward",
-            )
-            for name in modalities
-        }
-        if stored is None:
-            _require_used_settings(encoders, config)
-        heads: dict[str, nn.Module] = {
-            name: nn.Linear(encoder.output_dim, outputs) for name, encoder in encoders.items()
-        }
-        dims = [encoder.output_dim for encoder in encoders.values()]
-        if config.fusion == "mid":
-            trunks = _require_trunks(encoders)
-            starts = {name: trunk.start(config.mid_stages) for name, trunk in trunks.items()}
-            ends = {name: trunk.end(config.mid_stages) for name, trunk in trunks.items()}
-            fusion: nn.Module = MidConcat(
-                last_stages(config, inputs=sum(start.output_dim for start in starts.values()), first=config.mid_stages)
-            )
-        else:
-            starts, ends = encoders, {}
-            fusion = make_late_fusion(dims, config)
-        heads[FUSED] = fused_head(cast(int, fusion.output_dim), outputs, config, dims)
-    has_means = (stored is None and config.has_fitted_start) or f"fusion.{FEATURE_MEANS}" in (stored or {})
-    if has_means and isinstance(fusion, FillingFusion):
-        fusion.set_means()
-    model = BlendModel(encoders=starts, heads=heads, classes=per_task, fusion=fusion, ends=ends)
-    if config.fine_tunes_loaded:
-        model.fine_tune(config.with_weight_file(modalities), config.encoders)
-    return model
-
-
-def _require_used_settings(encoders: Mapping[str, nn.Module], config: ModelConfig) -> None:
-    """Raise `InputError` if no encoder uses the settings of custom and pre-trained models."""
-    unused = [name for name in config.encoders.paths() if name not in encoders]
-    if unused:
-        raise InputError(
-            f"model.encoders has a model for {', '.join(unused)}, and the run's modalities are "
-            f"{', '.join(encoders)}; leave it out, or add the modality"
-        )
-    changed = [name for name in FINE_TUNING if getattr(config.encoders, name) != getattr(EncodersConfig(), name)]
-    if changed and not (config.encoders.pretrained() or config.fine_tunes_loaded):
-        raise InputError(
-            f"model.encoders.{changed[0]} is for pre-trained encoders, and the run has none; leave it out, or name one "
-            "with --model.encoders.rgb or --init"
-        )
-    if config.encoders.size_px is not None and config.encoders.pretrained() in ((), ("waveform",)):
-        raise InputError(
-            "model.encoders.size_px is for pre-trained encoders of frames, and the run has none; leave it out"
-        )
-    for dims, setting in ((3, "visual_weights"), (2, "audio_weights")):
-        is_used = any(isinstance(encoder, Trunk) and DIMS[name] == dims for name, encoder in encoders.items())
-        if getattr(config, setting) is not None and not is_used:
-            raise InputError(
-                f"model.{setting} are for a {dims}D trunk, and none of {', '.join(encoders)} has one; leave them out"
-            )
-
-
-def _require_trunks(encoders: Mapping[str, nn.Module]) -> dict[str, Trunk]:
-    """Return all encoders after checking that each is a trunk, which can be truncated."""
-    trunks = {name: encoder for name, encoder in encoders.items() if isinstance(encoder, Trunk)}
-    others = [name for name in encoders if name not in trunks]
-    if others:
-        raise InputError(
-            f"fusion mid cuts trunks in two, and the encoder of {others[0]} is "
-            f"{'pre-trained' if isinstance(encoders[others[0]], PretrainedEncoder) else 'a model of your own'}; "
-            f"choose a fusion of vectors: {', '.join(LATE_FUSIONS)}"
-        )
-    return trunks
+__getattr__ = old_names(__name__)

@@ -14,7 +14,8 @@ from gblend.data.run_data import RunData, join_clips, with_training_clips
 from gblend.data.stored_clip_dataset import WindowDataset
 from gblend.methods.average import join_members, network_learner
 from gblend.networks.average import average_model
-from gblend.networks.model import BlendModel, make_model
+from gblend.networks.make_model import make_model
+from gblend.networks.model import BlendModel
 from gblend.networks.prepare import prepare_for_training
 from gblend.runs.progress import Refit
 from gblend.runs.trainer import Trainer

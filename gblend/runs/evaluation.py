@@ -47,8 +47,8 @@ from gblend.scoring.head_outputs import HeadOutputs, average_views, join_outputs
 from gblend.scoring.predictors import choice_of, score_heads, score_predictors
 from gblend.storage.dataset_files import read_dataset_info
 from gblend.storage.shard_files import ShardFiles
-from gblend.training.measure import keep_on_first_worker, measure_outputs, pieces_of
 from gblend.training.mixed_precision import Precision
+from gblend.training.outputs import keep_on_first_worker, measure_outputs, pieces_of
 
 
 @dataclass(frozen=True, kw_only=True, slots=True)

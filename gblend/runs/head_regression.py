@@ -28,7 +28,7 @@ from gblend.networks.model import BlendModel, eager, eval_mode
 from gblend.schemas import FeatureSpec
 from gblend.scoring.combine_heads import head_mask
 from gblend.training.loss import class_weights_by_task, labelled
-from gblend.training.measure import ClipOutputs, measure_features
+from gblend.training.outputs import ClipOutputs, measure_features
 from gblend.training.step import set_modes
 
 MIN_RELATIVE_SD = 0.01

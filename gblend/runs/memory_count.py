@@ -19,7 +19,7 @@ from gblend.data.run_data import RunData
 from gblend.data.stored_clip import StoredClip
 from gblend.networks.model import BlendModel
 from gblend.networks.resnet import Trunk
-from gblend.training.measure import MEASURE_BATCH, clips_to_measure
+from gblend.training.forward_pass import MEASURE_BATCH, clips_to_measure
 
 MEASURED_CLIPS = 2
 """Number of clips to measure. BatchNorm needs at least two."""

@@ -36,7 +36,7 @@ from gblend.schemas.run import (
 from gblend.scoring.head_metrics import ACCURACY
 from gblend.scoring.head_outputs import HELDOUT, HeadOutputs, join_outputs, load_outputs, split_refit
 from gblend.scoring.predictors import SplitOutputs, choice_of, fit_and_score, rank_heads, score_heads, score_predictors
-from gblend.training.measure import keep_on_first_worker, measure_outputs, pieces_of
+from gblend.training.outputs import keep_on_first_worker, measure_outputs, pieces_of
 
 
 @dataclass(frozen=True, kw_only=True, slots=True)

@@ -11,7 +11,8 @@ from gblend.errors import InputError
 from gblend.networks.average import BothLogits
 from gblend.networks.backbones.encoder import PretrainedEncoder
 from gblend.networks.encoders import CustomEncoder
-from gblend.networks.model import BlendModel, make_model
+from gblend.networks.make_model import make_model
+from gblend.networks.model import BlendModel
 from gblend.networks.transfer import Transfer, class_rows, transfer
 from gblend.runs.memory_count import empty_inputs
 from gblend.runs.trained_network import TrainedNetwork, load_source

@@ -22,7 +22,8 @@ from gblend.errors import InputError
 from gblend.methods import RunSpec, find_method, needed_runs
 from gblend.networks.backbones.encoder import adapt_checkpoint
 from gblend.networks.checkpoint import read_checkpoint
-from gblend.networks.model import BlendModel, make_model
+from gblend.networks.make_model import make_model
+from gblend.networks.model import BlendModel
 from gblend.runs.finished_runs import FinishedRun, read_run
 from gblend.runs.identity.dataset_location import find_dataset, read_location
 from gblend.runs.identity.run_files import ANNOTATIONS_FILE
@@ -89,7 +90,7 @@ class TrainedNetwork:
 
     @property
     def measuring_options(self) -> dict[str, Any]:
-        """The options of `gblend.training.measure.measure_batch` with which the model predicts."""
+        """The options of `gblend.training.forward_pass.measure_batch` with which the model predicts."""
         return {
             "spec": self.spec,
             "missing": self.config.missing_in_training,

@@ -1,6 +1,6 @@
 """Scores: from the outputs of a model to the numbers that runs are compared by. The way of the outputs of all heads:
 
-    training/measure.py      runs the model on every clip
+    training/outputs.py      runs the model on every clip
       head_outputs.py        log-probabilities, stored in ``predictions.npz``
         predictors.py        joins the heads in several ways (combine_heads.py), with the weights of fit_stack.py
           head_metrics.py    the metrics of a task (metrics.py)

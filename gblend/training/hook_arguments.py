@@ -21,7 +21,7 @@ from gblend.errors import InputError
 from gblend.networks import distributed
 from gblend.networks.model import BlendModel
 from gblend.training.epoch_means import EpochMeans
-from gblend.training.measure import ClipOutputs, measure_features
+from gblend.training.outputs import ClipOutputs, measure_features
 
 
 @dataclass(frozen=True, kw_only=True, slots=True)

@@ -21,7 +21,8 @@ from gblend.data.split import strata
 from gblend.data.stored_clip_dataset import StoredClipDataset
 from gblend.errors import JobError
 from gblend.methods.average import Average, fit_average
-from gblend.networks.model import BlendModel, make_model
+from gblend.networks.make_model import make_model
+from gblend.networks.model import BlendModel
 from gblend.process.machine_limits import count_cores
 from gblend.process.progress import progress
 from gblend.schemas.heads import FUSED

@@ -5,7 +5,7 @@ import pytest
 
 from benchmarks.speed.flops import training_flops
 from gblend.config import ModelConfig
-from gblend.networks.model import make_model
+from gblend.networks.make_model import make_model
 
 pytestmark = pytest.mark.release
 

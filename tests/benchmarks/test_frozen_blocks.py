@@ -3,7 +3,7 @@ import torch
 
 from benchmarks.studies.frozen_blocks import FrozenBlocks
 from gblend.config import EncodersConfig, ModelConfig
-from gblend.networks.model import make_model
+from gblend.networks.make_model import make_model
 from tests.support.audio_models import write_whisper
 from tests.support.image_models import write_dinov2
 

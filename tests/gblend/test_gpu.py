@@ -12,7 +12,7 @@ from gblend.estimation.custom_network import forward_batch
 from gblend.inference.export.clip_classifier import load_network
 from gblend.methods import RunSpec
 from gblend.networks.backbones.backbone import use_patch_layers
-from gblend.networks.model import make_model
+from gblend.networks.make_model import make_model
 from gblend.networks.resnet2d import resnet2d
 from gblend.networks.resnet3d import resnet3d
 from gblend.online_blend import OnlineBlend

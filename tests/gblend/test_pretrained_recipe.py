@@ -19,7 +19,7 @@ from gblend.inference.export.onnx_export import MASK_PREFIX, OUTPUT_PREFIX
 from gblend.jobs.cli import main
 from gblend.networks.backbones.backbone import ImageFormat
 from gblend.networks.backbones.from_transformers import config_to_json
-from gblend.networks.model import make_model
+from gblend.networks.make_model import make_model
 from gblend.runs.memory_count import MEASURED_CLIPS, count_memory
 from tests.support.default_encoders import write_class_folders, write_encoders
 from tests.support.gpu_memory import A10G

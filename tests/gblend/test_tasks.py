@@ -15,12 +15,13 @@ from gblend.data.inputs import to_inputs
 from gblend.methods import check_methods
 from gblend.methods.former_ogm_ge import label_scores
 from gblend.networks import distributed
-from gblend.networks.model import make_model
+from gblend.networks.make_model import make_model
 from gblend.scoring.head_metrics import multi_label_metrics
 from gblend.scoring.metrics import ClassRanking, rank_clips, summarise
 from gblend.training.loop import EpochRange, make_optimizer, train_networks
 from gblend.training.loss import blended_loss, class_weights_by_task, class_weights_of, clip_losses
-from gblend.training.measure import _rank_together, measure, measure_outputs
+from gblend.training.measure import _rank_together, measure
+from gblend.training.outputs import measure_outputs
 from gblend.training.train_state import Learner, TrainState
 from tests.support.several_tasks import BRANCHES, HEADS, SOME, SOME_EVENTS, TWO
 from tests.support.tiny import EVENT, MODALITIES, TASK, VERB, tiny_config, tiny_data

@@ -12,7 +12,7 @@ from torch import nn
 
 import gblend as gb
 from gblend.data.inputs import to_inputs
-from gblend.networks.model import make_model
+from gblend.networks.make_model import make_model
 from gblend.schemas import FeatureSpec
 from tests.support.setting_setups import TINY, Setup, Trials
 

@@ -12,7 +12,7 @@ import torch.nn.functional as F
 from hypothesis import given, strategies as st
 
 import gblend as gb
-from gblend.networks.model import make_model
+from gblend.networks.make_model import make_model
 from gblend.schedule import encoder_rate_factors
 from tests.support.cases import case_seed, choices
 from tests.support.setting_setups import TINY, Setup, Trials, classes_of, features_of, write_features

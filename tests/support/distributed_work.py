@@ -23,14 +23,15 @@ from gblend.methods.umt import Teachers
 from gblend.methods.uncertainty import LearnedWeights
 from gblend.networks import distributed
 from gblend.networks.batch_norm import SyncedBatchNorm
-from gblend.networks.model import make_model
+from gblend.networks.make_model import make_model
 from gblend.networks.prepare import prepare_for_training
 from gblend.runs.runner import Runner
 from gblend.scoring.head_outputs import load_outputs
 from gblend.scoring.predictors import score_predictions
 from gblend.storage.documents import to_json
 from gblend.training.loop import EpochRange, make_optimizer, train, train_networks
-from gblend.training.measure import measure, measure_outputs
+from gblend.training.measure import measure
+from gblend.training.outputs import measure_outputs
 from gblend.training.snapshots import snapshots_to_state
 from gblend.training.step_hooks import StepHook
 from gblend.training.train_state import Learner, TrainState

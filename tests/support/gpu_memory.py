@@ -7,7 +7,7 @@ import torch
 from gblend.api.settings import resolve_compute
 from gblend.config.compute_config import GPU_SETTINGS
 from gblend.config.settings import settings_to_repeat
-from gblend.networks.model import make_model
+from gblend.networks.make_model import make_model
 from gblend.recipes import paper_r3d50
 from gblend.runs.memory_count import MEASURED_CLIPS, count_memory
 from gblend.workers.gpu_choice import Gpu, choose_settings

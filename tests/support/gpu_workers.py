@@ -7,7 +7,7 @@ import torch
 from gblend.config import ComputeConfig
 from gblend.data.batches import training_batches
 from gblend.networks.batch_norm import GpuSyncedBatchNorm
-from gblend.networks.model import make_model
+from gblend.networks.make_model import make_model
 from gblend.networks.prepare import prepare_for_training
 from gblend.training.loop import EpochRange, train
 from tests.support.tiny import CLASSES, MODALITIES, tiny_config, tiny_data

@@ -13,7 +13,7 @@ import torch
 import torch.nn.functional as F
 
 import gblend as gb
-from gblend.networks.model import make_model
+from gblend.networks.make_model import make_model
 from gblend.process.logs import handle_log
 from gblend.schemas import FeatureSpec, FlowSpec, RgbSpec, Task, TensorSpec
 from tests.support.shards import TASK, Clip, write_column, write_dataset

@@ -20,7 +20,7 @@ from gblend.schemas.heads import head_name, task_key_of
 from gblend.schemas.run import BEST_HEAD, MEAN, REFIT, STACK
 from gblend.scoring.combine_heads import combine_heads, head_mask, log_probs_of
 from gblend.storage.dataset_files import read_dataset_info
-from gblend.training.measure import logits_with_refit
+from gblend.training.forward_pass import logits_with_refit
 
 
 class ClipClassifier(nn.Module):

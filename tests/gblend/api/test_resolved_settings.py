@@ -18,7 +18,7 @@ from gblend.config.versions import VERSION
 from gblend.data.run_data import load_run_data
 from gblend.jobs.cli import main
 from gblend.methods.own_settings import with_own_settings
-from gblend.networks.model import make_model
+from gblend.networks.make_model import make_model
 from gblend.runs.identity.run_files import run_settings
 from gblend.runs.memory_count import MemoryCount
 from gblend.schemas import RgbSpec

@@ -11,7 +11,7 @@ from gblend.data.choose_window import Window, choose_window
 from gblend.data.inputs import cut_window, enlargement, to_inputs, window_spec
 from gblend.data.run_data import load_run_data
 from gblend.data.stored_clip import StoredClip
-from gblend.networks.model import make_model
+from gblend.networks.make_model import make_model
 from gblend.recipes import RECIPES
 from gblend.schemas import FeatureSpec, FlowSpec, RgbSpec
 from gblend.training.loop import EpochRange, train

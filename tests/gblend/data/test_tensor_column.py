@@ -17,7 +17,7 @@ from gblend.data.run_data import load_run_data
 from gblend.data.shard_reader import ClipReader
 from gblend.inspection.inventory import take_inventory
 from gblend.methods import RunSpec
-from gblend.networks.model import make_model
+from gblend.networks.make_model import make_model
 from gblend.networks.tensor_encoders import TensorEncoder
 from gblend.runs.runner import Runner
 from gblend.schemas import FeatureSpec, LogmelSpec, RgbSpec, TensorSpec

@@ -10,7 +10,7 @@ from gblend.config import BlendConfig, EncodersConfig, LossConfig, OptimConfig
 from gblend.estimation import probes as probes_module
 from gblend.estimation.estimate_weights import ENDS
 from gblend.estimation.probes import Probes
-from gblend.networks.model import make_model
+from gblend.networks.make_model import make_model
 from gblend.training.loop import EpochRange, make_optimizer, train, train_networks
 from gblend.training.snapshots import PARTS, take_snapshot
 from gblend.training.train_state import Learner, TrainState

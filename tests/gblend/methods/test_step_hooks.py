@@ -16,7 +16,7 @@ from gblend.methods.former_ogm_ge import FormerOgmGe, label_scores, modulation_f
 from gblend.methods.mmpareto import MMPareto, pareto_gradient
 from gblend.methods.ogm_ge import OgmGe
 from gblend.methods.umt import Teachers, feature_distance
-from gblend.networks.model import make_model
+from gblend.networks.make_model import make_model
 from gblend.schemas.heads import FUSED
 from gblend.training.loop import EpochRange, make_optimizer, train_networks
 from gblend.training.step_hooks import StepHook

@@ -5,7 +5,7 @@ import pytest
 import torch
 
 import gblend as gb
-from gblend.networks.model import make_model
+from gblend.networks.make_model import make_model
 from gblend.schedule import encoder_rate_factors
 from tests.support.interrupted_runs import assert_same_run, stop_repeatedly
 from tests.support.tiny import tiny_config, tiny_data

@@ -11,7 +11,7 @@ import transformers
 from gblend.config import EncodersConfig, ModelConfig
 from gblend.networks.backbones.encoder import make_pretrained_encoder
 from gblend.networks.encoders import make_encoder
-from gblend.networks.model import make_model
+from gblend.networks.make_model import make_model
 from gblend.networks.prepare import require_audio_rate
 from gblend.schemas import FeatureSpec
 from gblend.schemas.features import WaveformSpec

@@ -8,7 +8,7 @@ import torch
 
 from gblend.config import EncodersConfig, ModelConfig
 from gblend.networks.encoders import DIMS, IN_CHANNELS, CustomEncoder, make_encoder
-from gblend.networks.model import make_model
+from gblend.networks.make_model import make_model
 from gblend.networks.resnet2d import resnet2d
 from gblend.networks.resnet3d import resnet3d
 

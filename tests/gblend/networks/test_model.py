@@ -7,7 +7,8 @@ import torch
 import torch.nn.functional as F
 
 from gblend.config import EncodersConfig, ModelConfig
-from gblend.networks.model import BlendModel, make_model
+from gblend.networks.make_model import make_model
+from gblend.networks.model import BlendModel
 from gblend.recipes import paper_r3d50
 from tests.support.tiny import CLASSES, FRAMES, MEL_FRAMES, MODALITIES, SIDE, tiny_config
 

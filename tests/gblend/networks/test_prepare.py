@@ -4,7 +4,8 @@ import pytest
 import torch
 
 from gblend.config import ComputeConfig
-from gblend.networks.model import BlendModel, make_model
+from gblend.networks.make_model import make_model
+from gblend.networks.model import BlendModel
 from gblend.networks.prepare import prepare_for_training
 from tests.support.tiny import tiny_config
 

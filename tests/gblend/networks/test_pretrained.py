@@ -11,7 +11,7 @@ from torchvision.models.video import mc3_18, r2plus1d_18, r3d_18
 from torchvision.models.video.resnet import BasicStem, Bottleneck, Conv3DSimple, VideoResNet
 
 from gblend.config import ModelConfig
-from gblend.networks.model import make_model
+from gblend.networks.make_model import make_model
 from gblend.networks.pretrained import load_pretrained
 from gblend.networks.resnet import Trunk
 from gblend.networks.resnet2d import resnet2d

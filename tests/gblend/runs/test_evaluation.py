@@ -63,7 +63,7 @@ def test_without_a_modality_it_gives_the_scores_that_the_run_has_stored(equal, d
 def test_result_does_not_depend_on_the_size_of_the_pieces(equal, data, monkeypatch):
     trained, train = open_evaluation(equal, data, "train", Views(windows_in_time=3))
     whole = measure_views(trained, train.clips)[""]
-    monkeypatch.setattr("gblend.training.measure.PIECE_BYTES", 1)
+    monkeypatch.setattr("gblend.training.outputs.PIECE_BYTES", 1)
     pieces = []
     in_pieces = measure_views(trained, train.clips, after=pieces.append)[""]
     assert pieces == [16, 8]
@@ -146,7 +146,7 @@ def test_remote_files_are_read_once_through_the_cache(equal, data, tmp_path, mon
 
 
 def test_progress_is_reported_about_once_a_second(equal, data, monkeypatch):
-    monkeypatch.setattr("gblend.training.measure.PIECE_BYTES", 1)  # Pieces of 16 and 8 clips.
+    monkeypatch.setattr("gblend.training.outputs.PIECE_BYTES", 1)  # Pieces of 16 and 8 clips.
     times_s = iter([0.0, 1.1, 1.9])
     monkeypatch.setattr("gblend.runs.evaluation.Timer", partial(Timer, clock=lambda: next(times_s)))
     reports = []

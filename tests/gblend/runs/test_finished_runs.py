@@ -7,7 +7,7 @@ from pathlib import Path
 import numpy as np
 import pytest
 
-from gblend.networks.model import make_model
+from gblend.networks.make_model import make_model
 from gblend.runs import run_scores
 from gblend.runs.finished_runs import keep_choices, read_run
 from gblend.schemas.run import RunResult

@@ -15,7 +15,7 @@ from gblend.data.batches import Batch
 from gblend.methods import RunSpec
 from gblend.methods.ogm_ge import score_sums
 from gblend.networks.backbones.encoder import load_backbone, train_as_measured
-from gblend.networks.model import make_model
+from gblend.networks.make_model import make_model
 from gblend.process.logs import redirect_log
 from gblend.report.commands import changed_flags, final_settings, next_commands
 from gblend.results.run_notes import was_still_improving

@@ -15,11 +15,12 @@ import gblend as gb
 from gblend.config import BlendConfig, ComputeConfig, LossConfig
 from gblend.methods import RunSpec
 from gblend.methods.linear import STRENGTHS
-from gblend.networks.model import make_model
+from gblend.networks.make_model import make_model
 from gblend.runs.finished_runs import read_run
 from gblend.runs.head_regression import fit_heads
 from gblend.runs.runner import Runner
-from gblend.training.measure import measure, measure_features
+from gblend.training.measure import measure
+from gblend.training.outputs import measure_features
 from tests.support.feature_tables import CLASSES, SPLITS, noisy_vectors, write_features
 from tests.support.interrupted_runs import assert_same_files, assert_same_run, stop_repeatedly
 from tests.support.local_probes import LocalProbes

@@ -7,7 +7,7 @@ import torch
 
 from gblend.data.choose_window import Views
 from gblend.inference.clip_prediction import predict_clips
-from gblend.networks.model import make_model
+from gblend.networks.make_model import make_model
 from gblend.runs.evaluation import evaluate, open_evaluation
 from gblend.runs.run_scores import score_run
 from gblend.schemas.heads import FUSED

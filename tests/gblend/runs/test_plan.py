@@ -9,7 +9,7 @@ from torch import nn
 from gblend.config import BlendConfig, ComputeConfig, EncodersConfig, ModelConfig
 from gblend.data.run_data import load_run_data
 from gblend.methods import RunSpec
-from gblend.networks.model import make_model
+from gblend.networks.make_model import make_model
 from gblend.runs.checkpoints import CheckpointManager
 from gblend.runs.identity.run_files import identifying_settings, run_settings
 from gblend.runs.plan import PARAMETER_COPIES, PROCESS_BYTES, estimate_memory_bytes, make_plan

@@ -17,7 +17,7 @@ from gblend.jobs.cli import main
 from gblend.methods import RunSpec
 from gblend.networks.backbones import from_timm
 from gblend.networks.backbones.encoder import PretrainedEncoder
-from gblend.networks.model import make_model
+from gblend.networks.make_model import make_model
 from gblend.runs.runner import Runner
 from gblend.runs.trained_network import load_trained
 from gblend.training.loop import EpochRange, make_optimizer, train

@@ -8,7 +8,7 @@ import torch
 
 from gblend.config import BlendConfig, OptimConfig
 from gblend.methods import RunSpec
-from gblend.networks.model import make_model
+from gblend.networks.make_model import make_model
 from gblend.runs.runner import Runner
 from gblend.schemas.heads import FUSED
 from gblend.training.loop import refit

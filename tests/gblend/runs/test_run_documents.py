@@ -7,7 +7,7 @@ import pytest
 
 from gblend.config import LossConfig, OptimConfig
 from gblend.networks.checkpoint import read_checkpoint
-from gblend.networks.model import make_model
+from gblend.networks.make_model import make_model
 from gblend.results.text_format import decimal
 from gblend.runs.finished_runs import read_run
 from gblend.schemas.run import epoch_record, run_result

@@ -12,7 +12,7 @@ from gblend.config import BlendConfig, OptimConfig
 from gblend.data.inputs import to_inputs
 from gblend.methods import RunSpec, check_methods
 from gblend.networks.checkpoint import read_checkpoint
-from gblend.networks.model import make_model
+from gblend.networks.make_model import make_model
 from gblend.runs.progress import branch_epochs as predicted
 from gblend.runs.run_scores import best_epoch
 from gblend.runs.runner import Runner
@@ -20,7 +20,8 @@ from gblend.runs.trainer import Trainer
 from gblend.schemas.run import EpochRecord, HeadScore, epoch_record, estimate_record
 from gblend.scoring.head_outputs import load_outputs
 from gblend.storage.documents import read_lines
-from gblend.training.measure import measure, measure_outputs
+from gblend.training.measure import measure
+from gblend.training.outputs import measure_outputs
 from tests.support.tiny import CLASSES, MODALITIES, tiny_config, tiny_data
 from tests.support.trained_runs import (
     assert_same_parameters,

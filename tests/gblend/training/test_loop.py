@@ -8,7 +8,8 @@ import torch.nn.functional as F
 from gblend.config import OptimConfig
 from gblend.data.batches import training_batches
 from gblend.data.inputs import to_inputs
-from gblend.networks.model import BlendModel, make_model
+from gblend.networks.make_model import make_model
+from gblend.networks.model import BlendModel
 from gblend.schedule import learning_rate_at
 from gblend.training.loop import EpochRange, make_optimizer, train
 from gblend.training.loss import blended_loss

@@ -8,11 +8,13 @@ import torch
 import torch.nn.functional as F
 
 from gblend.data.inputs import to_inputs
-from gblend.networks.model import BlendModel, make_model
+from gblend.networks.make_model import make_model
+from gblend.networks.model import BlendModel
 from gblend.schemas import FeatureSpec
 from gblend.scoring.predictors import score_heads
 from gblend.training import measure as measure_module
-from gblend.training.measure import measure, measure_outputs
+from gblend.training.measure import measure
+from gblend.training.outputs import measure_outputs
 from tests.support.tiny import CLASSES, MODALITIES, MemoryClips, tiny_config
 
 HEADS = (*MODALITIES, "fused")

@@ -13,7 +13,7 @@ from torch.utils._python_dispatch import TorchDispatchMode
 
 from gblend.config import ComputeConfig
 from gblend.data.batches import Batch
-from gblend.networks.model import make_model
+from gblend.networks.make_model import make_model
 from gblend.networks.prepare import prepare_for_training
 from gblend.recipes import small_cpu
 from gblend.training import mixed_precision

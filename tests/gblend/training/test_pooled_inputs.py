@@ -9,7 +9,7 @@ import torch
 import gblend as gb
 from gblend.api.settings import resolve_config
 from gblend.data.run_data import load_run_data
-from gblend.networks.model import make_model
+from gblend.networks.make_model import make_model
 from gblend.networks.tensor_encoders import TemporalPooling
 from gblend.training.loop import EpochRange, train
 from tests.support.feature_tables import CLASSES, noisy_vectors, write_features

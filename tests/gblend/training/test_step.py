@@ -10,7 +10,8 @@ import torch
 from torch import nn
 
 from gblend.config import ComputeConfig, EncodersConfig, ModelConfig, OptimConfig, TrainConfig
-from gblend.networks.model import BlendModel, make_model
+from gblend.networks.make_model import make_model
+from gblend.networks.model import BlendModel
 from gblend.networks.prepare import prepare_for_training
 from gblend.training.loop import EpochRange, train
 from gblend.training.measure import measure

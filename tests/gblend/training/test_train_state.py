@@ -6,7 +6,7 @@ import pytest
 import torch
 
 from gblend.config import ComputeConfig, OptimConfig, TrainConfig
-from gblend.networks.model import make_model
+from gblend.networks.make_model import make_model
 from gblend.networks.prepare import prepare_for_training
 from gblend.training.loop import EpochRange, make_optimizer, train_networks
 from gblend.training.train_state import Learner, State, TrainState

@@ -12,7 +12,7 @@ import gblend as gb
 from benchmarks.shared.media import write_two_classes
 from gblend.api.settings import resolve_compute
 from gblend.errors import InputError
-from gblend.networks.model import make_model
+from gblend.networks.make_model import make_model
 from gblend.networks.prepare import prepare_for_training
 from gblend.runs.memory_count import count_memory
 from gblend.schemas import RgbSpec

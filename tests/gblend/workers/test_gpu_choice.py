@@ -12,7 +12,7 @@ import yaml
 import gblend as gb
 from gblend.api.settings import resolve_compute
 from gblend.jobs.cli import main
-from gblend.networks.model import make_model
+from gblend.networks.make_model import make_model
 from gblend.recipes import paper_r3d50
 from gblend.runs.memory_count import count_memory
 from gblend.workers.gpu_choice import choose_resources

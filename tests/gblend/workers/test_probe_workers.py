@@ -14,7 +14,7 @@ from gblend.config import BlendConfig, ComputeConfig, TrainConfig
 from gblend.data.run_data import load_run_data
 from gblend.estimation.probes import PollProbes, Probes
 from gblend.methods import RunSpec
-from gblend.networks.model import make_model
+from gblend.networks.make_model import make_model
 from gblend.runs.plan import make_plan
 from gblend.runs.runner import Runner
 from gblend.training.loop import EpochRange
