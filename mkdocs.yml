@@ -30,6 +30,7 @@ nav:
   - Tutorial on Ray: tutorial.md
   - Architecture: architecture.md
   - Guides:
+      - Spoken letters: guides/grid.md
       - Your own videos on GPUs: guides/own-videos.md
       - Kinetics: guides/kinetics.md
       - AudioSet: guides/audioset.md
