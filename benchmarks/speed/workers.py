@@ -38,7 +38,7 @@ from gblend.recipes import small_cpu
 from gblend.runs import source_run
 from gblend.runs.finished_runs import read_run
 from gblend.runs.runner import Runner
-from gblend.training import loop, measure
+from gblend.training import forward_pass, loop
 
 Norm = Literal["local", "sync"]
 
@@ -79,7 +79,7 @@ def set_precision(dtype: torch.dtype) -> None:
     make_model = source_run.make_model
     source_run.make_model = lambda *args, **options: make_model(*args, **options).to(dtype)
     loop.to_inputs = cast(loop.to_inputs)
-    measure.to_inputs = cast(measure.to_inputs)
+    forward_pass.to_inputs = cast(forward_pass.to_inputs)
 
 
 def run_worker(rank: int, world: int, data: str, config: TrainConfig, dtype: torch.dtype, folder: str) -> None:

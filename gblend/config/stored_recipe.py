@@ -4,9 +4,9 @@ import os
 from collections.abc import Callable, Mapping
 from dataclasses import dataclass
 
-from gblend.config.settings import RULES, flatten_settings
+from gblend.config.settings import flatten_settings
 from gblend.config.train_config import TrainConfig
-from gblend.config.versions import BASE_RECIPE, VERSION, VERSION_KEY, upgrade_settings
+from gblend.config.versions import BASE_RECIPE, VERSION, VERSION_KEY, rules_to_repeat, upgrade_settings
 from gblend.errors import InputError
 from gblend.schemas.checks import require
 from gblend.schemas.run import CONFIG_FILE
@@ -64,9 +64,11 @@ def read_recipe(path: str, recipes: Mapping[str, Callable[[], TrainConfig]]) -> 
         # What an earlier release lacked had the default of its field. Since version 5, the upgrade names those.
         start = recipes[base]() if base in recipes and settings[VERSION_KEY] >= 5 else TrainConfig(name="")
         changes = flatten_settings({name: value for name, value in settings.items() if name not in OF_ONE_RUN})
-        # A new run gets today's rules, unless the file names others.
-        changes = {name: value for name, value in changes.items() if name not in RULES}
-        changes |= {name: value for name, value in flatten_settings(stored).items() if name in RULES}
-        return StoredRecipe(config=start.with_settings(changes), method=method, seed=seed, is_of_run=is_of_run)
+        return StoredRecipe(
+            config=start.with_settings(changes | rules_to_repeat(versioned)),
+            method=method,
+            seed=seed,
+            is_of_run=is_of_run,
+        )
     except InputError as error:
         raise InputError(f"{file}: {error}") from None

@@ -19,7 +19,7 @@ When a default changes what is trained, raise `VERSION` and add the former value
 from typing import Any
 
 from gblend.config.model_config import AUDIO_WIDTH, POOLING
-from gblend.config.settings import Settings, flatten_settings, nest_settings
+from gblend.config.settings import RULES, RULES_WITHOUT_FLAG, Settings, flatten_settings, nest_settings, with_defaults
 from gblend.errors import InputError
 from gblend.storage.urls import without_signatures
 
@@ -117,6 +117,16 @@ def former_rules(version: int) -> dict[str, Any]:
     if version >= 7:
         return {}
     return dict(RULES_OF_VERSION_6 if version == 6 else RULES_OF_VERSION_5)
+
+
+def rules_to_repeat(stored: Settings) -> dict[str, Any]:
+    """Return the rules for new work with the settings of stored work: today's, unless a flag has chosen others.
+
+    ``stored`` is not upgraded.
+    """
+    defaults = flatten_settings(with_defaults({}))
+    chosen = flatten_settings(stored)
+    return {name: defaults[name] if name in RULES_WITHOUT_FLAG else chosen.get(name, defaults[name]) for name in RULES}
 
 
 def former_model(version: int, *, recipe: str) -> dict[str, Any]:

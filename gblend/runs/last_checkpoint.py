@@ -149,6 +149,7 @@ def _restore(directory: str, settings: Settings, spec: RunSpec, state: State, *,
     kept = {name: value for name, value in state.items() if not name.startswith(("refit.", "weights."))}
     trainer.load_state_dict(kept | with_prefix("weights", trainer.estimator.state_dict()))  # No probe is resumed.
     trainer.has_kept_parameters = bool(trainer.kept_parameters and without_prefix(state, "refit"))
+    trainer.choose_stand_in()
     trainer.close()
     return trainer
 

@@ -98,9 +98,12 @@ class RunState:
 
     @cached_property
     def final_model(self) -> BlendModel:
-        """The model to score and to store, once the training has ended. All workers must ask for it together."""
-        self.model.let_heads_stand_in(self.measured.stand_in.choose(self.untrained_heads))
+        """The model to score and to store, once the training has ended."""
         return self.model
+
+    def choose_stand_in(self) -> None:
+        """Decide which heads of the trained model predict for clips that lack a modality."""
+        self.model.let_heads_stand_in(self.measured.stand_in.choose(self.untrained_heads))
 
     @property
     def needed_modalities(self) -> tuple[str, ...]:

@@ -82,6 +82,7 @@ class Trainer(RunState, FormerMembers):
                     self._refit()
         self.monitor.record()
         self._return_to_kept_epoch()
+        self.choose_stand_in()
 
     @property
     def stage(self) -> Stage:

@@ -187,8 +187,7 @@ def _of_training(config: TrainConfig, facts: RunFacts) -> Unused:
 
 def _of_rules(method: Method, config: TrainConfig, facts: RunFacts) -> Unused:
     idle = idle_rules(config.to_json())
-    yield idle & {"keep_epoch_0", "model.fitted_features"}, "without --model.head-init regression"
-    yield idle & {"model.block_order"}, "with the built-in encoders"
+    yield idle & {"keep_epoch_0"}, "without --model.head-init regression"
     yield idle & {"stand_in"}, "without --missing zero, or with --modality-dropout"
     if method.heads != "all" or isinstance(method, Average) or len(facts.modalities) == 1:
         yield ["stand_in"], "with the chosen methods"

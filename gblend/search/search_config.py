@@ -185,6 +185,8 @@ def require_usable_settings(config: TrainConfig) -> None:
         raise InputError("a search chooses on val, so no trial may train on it; use --blend.refit-on with `train`")
     if config.patience > 0:
         raise InputError("--patience is not for a search, whose --scheduler ends trials; leave it out")
+    if config.keep_epoch_0 == "always":
+        raise InputError("--keep-epoch-0 always is not for a search, because it undoes every trial; leave it out")
     if config.blend.probes == "spread":
         raise InputError("--blend.probes spread is not for a search: its trials share the machines already; use shared")
 

@@ -7,7 +7,7 @@ from typing import Any
 from gblend.config import TrainConfig
 from gblend.config.custom_code import require_importable
 from gblend.config.dotted_names import flag_text
-from gblend.config.settings import changed_settings, flatten_settings, setting_differences
+from gblend.config.settings import RULES, changed_settings, flatten_settings, setting_differences
 from gblend.data.run_data import HOLDOUT_SPLIT
 from gblend.errors import InputError
 from gblend.methods import check_methods
@@ -117,6 +117,8 @@ def _require_usable(search: Search, options: SearchOptions, trial: TrialConfig, 
             f"{search.epochs_of(trial)}; set --epochs instead, or use another scheduler"
         )
     for name in changed_settings(search.recipe.to_json(), config.to_json()):
+        if name in RULES:
+            raise InputError(f"{name} must be the same in all trials, which share runs; set it in the recipe")
         if search.split == HOLDOUT_SPLIT and name.startswith(("blend.holdout_", "blend.train_on")):
             raise InputError(f"{name} changes the holdout set, on which all trials are scored; set it in the recipe")
     for row in winner_and_baselines(trial, search.recipe).values():

@@ -18,6 +18,7 @@ SPEC = FeatureSpec(rgb=RgbSpec(fps=10.0, short_side_px=16))
 CONFIG = tiny_config(
     epochs=2,
     missing="zero",
+    stand_in="always",
     input=InputConfig(frames=2, frame_step=2, crop_px=8, scale_px=10, mel_frames=8),
     blend=BlendConfig(first_epochs=1, next_epochs=1, refit_epochs=1, holdout_share=0.25),
     predict_by="stack",

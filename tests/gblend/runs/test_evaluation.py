@@ -201,6 +201,10 @@ def test_unknown_setting_is_named(equal, tmp_path):
         load_trained(str(run))
 
 
+def notes_on_classes(opened):
+    return tuple(note for note in opened.notes if "--stand-in" not in note)
+
+
 def test_labels_of_another_dataset_are_matched_by_the_names_of_their_classes(equal, data, tmp_path):
     own = open_evaluation(equal, data, "test", ONE)[1].clips
     other = write_noisy(tmp_path / "other", tasks=(Task(name="action", kind="single", classes=("new", "c", "b")),))
@@ -209,7 +213,7 @@ def test_labels_of_another_dataset_are_matched_by_the_names_of_their_classes(equ
     found = dict(zip(opened.clips.index.clip_ids, opened.clips.index.labels[""].to_pylist(), strict=True))
     assert found == {name: {1: 2, 2: 1}[label] for name, label in expected.items() if label != 0}
     unknown = sum(label == 0 for label in expected.values())
-    assert opened.notes == (
+    assert notes_on_classes(opened) == (
         f"Left out: {unknown} of 7 test clips, which are of classes that the model does not know (new).",
     )
     evaluate(*open_evaluation(equal, other, "test", ONE))
@@ -221,7 +225,7 @@ def test_classes_that_the_network_never_saw_are_named_with_its_scores(equal, dat
     untrained = "No clip to train on has these classes of action: c."
     result |= {"untrained_classes": {"": 1}, "untrained_class_names": {"": ["c"]}, "notes": ["In other words."]}
     (run / "result.json").write_text(json.dumps(result))
-    assert open_evaluation(str(run), data, "test", ONE)[1].notes == (untrained,)
+    assert notes_on_classes(open_evaluation(str(run), data, "test", ONE)[1]) == (untrained,)
 
 
 def test_clips_that_all_lack_audio_are_scored_by_the_heads_that_prediction(data, tmp_path):

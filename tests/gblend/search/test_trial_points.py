@@ -101,6 +101,8 @@ def test_a_failed_trial_starts_anew_after_its_code_was_repaired(edit):
         ("batch_size", "[{4}]", "x must choose among texts, numbers, None or tuples of them"),
         ("blend.smoothing", "[0.0, 0.5]", "blend.smoothing is read by"),
         ("patience", "[0, 2]", "--patience is not for a search"),
+        ("keep_epoch_0", "['always']", "--keep-epoch-0 always is not for a search"),
+        ("stand_in", "['never']", "stand_in must be the same in all trials"),
         ("epochs", "[9, 20]", "with --scheduler pbt, all trials need the recipe's 9 epochs, got 20"),
         ("blend.holdout_share", "[0.0]", "changes the holdout set, on which all trials are scored"),
         ("sampling", "['uniform', 'balanced']", "choose one metric for all with --measure-by"),

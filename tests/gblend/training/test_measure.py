@@ -12,7 +12,7 @@ from gblend.networks.make_model import make_model
 from gblend.networks.model import BlendModel
 from gblend.schemas import FeatureSpec
 from gblend.scoring.predictors import score_heads
-from gblend.training import measure as measure_module
+from gblend.training import forward_pass
 from gblend.training.measure import measure
 from gblend.training.outputs import measure_outputs
 from tests.support.tiny import CLASSES, MODALITIES, MemoryClips, tiny_config
@@ -47,7 +47,7 @@ def one_by_one(network: BlendModel, clips: MemoryClips, positions) -> dict[str, 
 
 @pytest.mark.parametrize("batch", [1, 4, 64])
 def test_losses_do_not_depend_on_the_batch_size(batch, monkeypatch):
-    monkeypatch.setattr(measure_module, "MEASURE_BATCH", batch)
+    monkeypatch.setattr(forward_pass, "MEASURE_BATCH", batch)
     network, clips = model(), MemoryClips(11, seed=0)
     expected = one_by_one(network, clips, range(11))
     for name, losses in measure(network, clips, spec=SPEC).items():
@@ -84,7 +84,7 @@ def test_larger_batches_of_tensors_change_no_bit(modality, monkeypatch):
     clips, losses = TensorClips(99), []
     for size in (16, 48):
         for name in ("VECTORS_AT_ONCE", "SEQUENCES_AT_ONCE"):
-            monkeypatch.setattr(measure_module, name, size)
+            monkeypatch.setattr(forward_pass, name, size)
         losses.append(measure(network, clips, spec=SPEC)[modality].loss_nats)
     np.testing.assert_array_equal(*losses)
 
@@ -106,7 +106,7 @@ def test_chosen_positions_come_back_in_the_order_asked_for():
 
 @pytest.mark.guarantee("exact-losses")
 def test_every_clip_is_drawn_once_and_in_its_central_window(monkeypatch):
-    monkeypatch.setattr(measure_module, "MEASURE_BATCH", 4)
+    monkeypatch.setattr(forward_pass, "MEASURE_BATCH", 4)
     clips = MemoryClips(11, seed=0)
     measure(model(), clips, spec=SPEC)
     assert sorted(clips.drawn) == [(position, None) for position in range(11)]
@@ -155,7 +155,7 @@ def test_a_head_that_returns_nan_has_no_correct_clip():
 
 
 def test_outputs_are_log_probabilities_in_the_order_asked_for(monkeypatch):
-    monkeypatch.setattr(measure_module, "MEASURE_BATCH", 4)
+    monkeypatch.setattr(forward_pass, "MEASURE_BATCH", 4)
     network, clips = model(), MemoryClips(11, seed=0)
     chosen = [7, 0, 10, 3, 5]
     outputs = measure_outputs(network, clips, chosen, spec=SPEC)[""]
