@@ -195,7 +195,7 @@ class _Unused:
 
 @cache
 def _skip_restart_warning() -> None:
-    """Work around https://github.com/ray-project/ray/issues/53727 in Ray 2.60.
+    """Work around https://github.com/ray-project/ray/issues/53727 in Ray 2.60 and 2.61.
 
     Ray Data passes object references to the constructors of all its actors, and keeps them alive. Ray's C++ core still
     prints an error that their restart may fail, once in a process. So cause that line now, while nobody sees it.

@@ -46,6 +46,13 @@ def concurrency_options(calls: int) -> tuple[dict[str, Any], dict[str, Any]]:
     return of_pool, {"max_concurrency": calls}
 
 
+def requests_gpu_type() -> bool:
+    """Whether Ray Data names the type of GPU when it asks the autoscaler for more machines."""
+    import ray
+
+    return minor_version(ray.__version__) >= (2, 61)
+
+
 def _is_ray_2_55() -> bool:
     import ray
 

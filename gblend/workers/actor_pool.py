@@ -4,6 +4,7 @@ There is one actor for each GPU, or for each CPU if there are no GPUs. The pool 
 add GPU machines, but has none yet, the first actor makes the autoscaler start a GPU machine.
 """
 
+import logging
 from collections.abc import Callable, Generator, Sequence
 from dataclasses import dataclass
 from typing import Any, Literal
@@ -20,8 +21,12 @@ from gblend.pipelines.ray_rows import (
 )
 from gblend.process.machine_limits import can_add_nodes, read_node_limits
 from gblend.process.node_check import Expectation, checked_actor
+from gblend.ray_internals.data import requests_gpu_type
+from gblend.ray_internals.names import installed_ray
 from gblend.workers.placement import Resources, accelerator_of, count_fitting_workers, require_accelerator
 from gblend.workers.resources import cluster_nodes
+
+logger = logging.getLogger(__name__)
 
 WORKER_BYTES = 2 * 1024**3
 """Memory for a worker without a GPU: a model, and a batch of frames in it."""
@@ -43,9 +48,17 @@ class GpuPlaces:
 def find_gpu_places(actor: Resources, accelerator_type: str | None, *, most: int, is_required: bool) -> GpuPlaces:
     """Return the places for up to ``most`` actors with these resources. Having none may be an `InputError`."""
     compute = ComputeConfig(gpus_per_worker=1.0, accelerator_type=accelerator_type)
-    nodes, limits, grows, of_type = cluster_nodes(), read_node_limits(), can_add_nodes(), accelerator_of(compute)
+    nodes = cluster_nodes()
+    limits = read_node_limits()
+    grows = can_add_nodes()
+    of_type = accelerator_of(compute)
     if not grows:
         require_accelerator(nodes, compute)
+    elif of_type and not requests_gpu_type():
+        logger.warning(
+            f"warning: with {installed_ray()}, the autoscaler may also start machines with other GPUs than "
+            f"--accelerator-type {accelerator_type}, which stay idle; use Ray 2.61 or newer"
+        )
     actor = {**actor, **of_type}
     now = count_fitting_workers(nodes, actor)
     # On Kubernetes, the limits are unknown, so GPUs are only waited for if the user wants them.

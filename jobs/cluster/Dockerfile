@@ -1,7 +1,7 @@
 # The image of every node, head and workers: Ray's own with the pinned packages of constraints.txt and gblend in it.
 #
 #   docker build -f jobs/cluster/Dockerfile -t REGISTRY/gblend:cpu .
-#   docker build -f jobs/cluster/Dockerfile -t REGISTRY/gblend:gpu --build-arg BASE=rayproject/ray:2.60.0-py311-gpu .
+#   docker build -f jobs/cluster/Dockerfile -t REGISTRY/gblend:gpu --build-arg BASE=rayproject/ray:2.61.0-py311-gpu .
 #
 # The image keeps the Ray of its base, which may be 2.55 or newer. Give the RayJobs the same rayVersion.
 # All nodes of a cluster must have the same Python and Ray, so both bases differ in their platform alone. PyTorch's
@@ -9,7 +9,7 @@
 # see the driver (580 or newer, for CUDA 13).
 #
 # The wheels of PyAV and pillow-heif contain code under the GPL. Its terms apply if you distribute the image.
-ARG BASE=rayproject/ray:2.60.0-py311-cpu
+ARG BASE=rayproject/ray:2.61.0-py311-cpu
 FROM ${BASE}
 
 # For torch.compile. The base takes it away again where there is no CUDA.

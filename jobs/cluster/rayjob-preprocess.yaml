@@ -18,7 +18,7 @@ spec:
   # The loss of the head node ends a job; it is submitted again, on a new cluster, and goes on: what was finished is kept.
   backoffLimit: 2
   rayClusterSpec:
-    rayVersion: "2.60.0"
+    rayVersion: "2.61.0"
     authOptions:
       mode: token
     enableInTreeAutoscaling: true

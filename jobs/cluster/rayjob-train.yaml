@@ -21,7 +21,7 @@ spec:
   # a new cluster from its last save. Use 0 if a useless retry after an error costs too much.
   backoffLimit: 1
   rayClusterSpec:
-    rayVersion: "2.60.0"
+    rayVersion: "2.61.0"
     authOptions:
       mode: token
     enableInTreeAutoscaling: true

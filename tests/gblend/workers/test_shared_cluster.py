@@ -15,6 +15,7 @@ from gblend.jobs.cli import main
 from gblend.pipelines.ray_rows import actor_pool, count_cpus, take_results
 from gblend.process.machine_limits import count_cores, limit_cpus
 from gblend.process.reservation import Reservation
+from gblend.workers.actor_pool import find_gpu_places
 from gblend.workers.resources import cluster_nodes, free_nodes, require_room, wait_text
 from tests.support.media import ordinary_clip
 
@@ -125,3 +126,14 @@ def test_preprocess_leaves_the_cpus_above_its_limit_free(ray_session, tmp_path):
         done.set()
         watcher.join()
     assert min(free) == 1.0
+
+
+@pytest.mark.parametrize(
+    ("version", "kind", "grows", "warnings"),
+    [("2.60.0", "T4", True, 1), ("2.61.0", "T4", True, 0), ("2.60.0", None, True, 0), ("2.60.0", "T4", False, 0)],
+)
+def test_a_ray_that_may_start_other_gpus_gets_a_warning(hold, monkeypatch, lines, version, kind, grows, warnings):
+    monkeypatch.setattr(ray, "__version__", version)
+    monkeypatch.setenv("KUBERAY_GEN_RAY_START_CMD", "ray start --head --no-monitor" if grows else "")
+    find_gpu_places({"GPU": 1.0}, kind, most=9, is_required=True)
+    assert ["other GPUs than --accelerator-type T4" in line for line in lines] == [True] * warnings
