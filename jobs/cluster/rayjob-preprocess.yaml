@@ -48,6 +48,7 @@ spec:
         rayStartParams: {}
         template:
           spec:
+            restartPolicy: Never  # The autoscaler replaces a pod, and expects no second Ray node in it.
             # serviceAccountName: gblend
             containers:
               - name: ray-worker

@@ -54,6 +54,7 @@ spec:
         rayStartParams: {}
         template:
           spec:
+            restartPolicy: Never  # The autoscaler replaces a pod, and expects no second Ray node in it.
             # serviceAccountName: gblend
             # nodeSelector: {nvidia.com/gpu.product: NVIDIA-A10G}  # as your nodes are labelled
             containers:

@@ -40,7 +40,7 @@ def test_numpy_features_go_to_the_device_of_the_model(tmp_path):
     assert devices == ["meta"]
 
 
-@pytest.mark.parametrize("job", ["preprocess", "train", "tune"])
+@pytest.mark.parametrize("job", ["preprocess", "train", "tune", "predict"])
 def test_a_ray_job_requests_little_disk_and_has_no_limit_that_its_pod_cannot_see(job):
     cluster = yaml.safe_load((ROOT / f"jobs/cluster/rayjob-{job}.yaml").read_text())["spec"]["rayClusterSpec"]
     for group in cluster["workerGroupSpecs"]:

@@ -101,12 +101,12 @@ def test_all_machines_with_gpus_have_the_label_that_keeps_work_for_cpus_away():
     assert {name: node.get("labels") for name, node in types.items()} == {"head": None, **labelled}
 
 
-@pytest.mark.parametrize("name", ["train", "tune"])
+@pytest.mark.parametrize("name", ["train", "tune", "predict"])
 def test_the_autoscaler_of_a_rayjob_adds_the_first_pod_for_a_type_of_gpu(name):
     text = (CLUSTER / f"rayjob-{name}.yaml").read_text().replace("GPU_TYPE", "A10G")
     cluster = yaml.safe_load(text)["spec"]["rayClusterSpec"]
     assert cluster["enableInTreeAutoscaling"]
-    (group,) = cluster["workerGroupSpecs"]
+    (group,) = [group for group in cluster["workerGroupSpecs"] if group["groupName"] == "gpu"]
     known = _node_type_from_group_spec(group, is_head=False)
     limits = {"min_worker_nodes": known["min_workers"], "max_worker_nodes": known["max_workers"]}
     types = {"gpu": NodeTypeConfig(name="gpu", resources=known["resources"], **limits)}
@@ -120,6 +120,21 @@ def test_the_autoscaler_of_a_rayjob_adds_the_first_pod_for_a_type_of_gpu(name):
         return [launch.count for launch in ResourceDemandScheduler().schedule(request).to_launch]
 
     assert (added("A10G"), added("H100")) == ([1], [])
+
+
+@pytest.mark.parametrize("path", RAYJOBS, ids=lambda path: path.stem)
+def test_kubernetes_restarts_no_worker_of_the_autoscaler(path):
+    groups = yaml.safe_load(path.read_text())["spec"]["rayClusterSpec"]["workerGroupSpecs"]
+    assert {group["template"]["spec"].get("restartPolicy") for group in groups} == {"Never"}
+
+
+def test_the_rayjob_that_predicts_has_pods_that_may_decode_and_pods_with_a_gpu():
+    cluster = yaml.safe_load((CLUSTER / "rayjob-predict.yaml").read_text())["spec"]["rayClusterSpec"]
+    types = [_node_type_from_group_spec(group, is_head=False) for group in cluster["workerGroupSpecs"]]
+    assert [(each["labels"], "GPU" in each["resources"]) for each in types] == [
+        ({}, False),
+        ({"gblend-gpu": "yes"}, True),
+    ]
 
 
 def test_the_aws_cluster_runs_nothing_of_rays_example_settings():
