@@ -132,10 +132,15 @@ def require_same_media(attempts: Any, media: Mapping[MediaRoot, Mapping[str, Dig
 
 def cpu_nodes_only() -> dict[str, str]:
     """Return the labels that nodes must have for work without GPUs; none if only GPU nodes could do it."""
-    limits, nodes = read_node_limits(), [node for node in ray.nodes() if node["Alive"]]
-    others = any(node["Resources"].get("CPU") and (node.get("Labels") or {}).get(GPU_LABEL) != "yes" for node in nodes)
+    limits = read_node_limits()
     can_be_added = can_add_nodes() if limits is None else limits.cpus > 0
-    return NOT_ON_GPU_NODES if others or can_be_added else {}
+    return NOT_ON_GPU_NODES if _has_unlabelled_cpu() or can_be_added else {}
+
+
+def _has_unlabelled_cpu() -> bool:
+    """Whether workers can have a CPU on a node that `NOT_ON_GPU_NODES` selects."""
+    nodes = [node for node in ray.nodes() if node["Alive"] and (node.get("Labels") or {}).get(GPU_LABEL) != "yes"]
+    return any(own_reservation().left_of(node).get("CPU", 0) >= 1 for node in nodes)
 
 
 def count_cpus(work_s: float) -> int:
@@ -159,6 +164,12 @@ def count_gpus(*, can_be_added: bool = False) -> int:
     """Return the number of GPUs of the cluster; with ``can_be_added``, the autoscaler's limit if that is higher."""
     limits = read_node_limits() if can_be_added else None
     return max(int(_for_workers("GPU")), 0 if limits is None else limits.gpus)
+
+
+def warn_of_held_gpus() -> None:
+    """Warn if the entrypoint holds GPUs, in a job that has found none for its workers and goes on without."""
+    if "GPU" in own_reservation().amounts:
+        logger.warning(f"warning: the workers have no GPU, so they use CPUs{own_reservation().remark}; reserve less")
 
 
 def _for_workers(resource: str) -> float:
@@ -238,12 +249,13 @@ def take_results(
     *,
     steps: Sequence[tuple[Literal["CPU", "GPU"], Any]] = (),
     gpu_type: Collection[str] = (),
+    cpu_selector: Mapping[str, str] | None = None,
 ) -> Generator[dict[str, Any], None, None]:
     """Run the steps of a Ray dataset and yield each finished row.
 
     Closing the generator ends the tasks. ``steps`` has the resource and the `count_attempts` of each step. The log says
-    for which resource the job waits. ``gpu_type`` has the resource of the type of GPU, if the steps ask for one. A node
-    that fails its check is an `InputError`.
+    for which resource the job waits. ``gpu_type`` has the resource of the type of GPU, if the steps ask for one.
+    ``cpu_selector`` is the label selector of the step on CPUs. A node that fails its check is an `InputError`.
     """
     for resource, _ in steps:
         if resource in own_reservation().amounts and _for_workers(resource) < 1 and not can_add_nodes():
@@ -253,7 +265,7 @@ def take_results(
             )
     batches: Any = iter(dataset.iter_batches(batch_size=None, batch_format="pyarrow", prefetch_batches=0))
     done = threading.Event()
-    threading.Thread(target=_report_waits, args=(steps, done, gpu_type), daemon=True).start()
+    threading.Thread(target=_report_waits, args=(steps, done, gpu_type, cpu_selector), daemon=True).start()
     try:
         for table in batches:
             for row in table.to_pylist():
@@ -267,16 +279,29 @@ def take_results(
         batches.close()
 
 
-def _report_waits(steps: Sequence[tuple[str, Any]], done: threading.Event, gpu_type: Collection[str] = ()) -> None:
+def _report_waits(
+    steps: Sequence[tuple[str, Any]],
+    done: threading.Event,
+    gpu_type: Collection[str] = (),
+    cpu_selector: Mapping[str, str] | None = None,
+) -> None:
     """Log now and then which resource a step waits for, because Ray waits for ever, and without a message."""
     wait_s = FIRST_LINE_S if _for_workers("CPU") else 0.0
     while not done.wait(wait_s):
         wait_s = LINE_EVERY_S
         for resource, attempts in steps:
-            total, free = _for_workers(resource), ray.available_resources().get(resource, 0)
+            total = _for_workers(resource)
+            free = ray.available_resources().get(resource, 0)
             remedy = "nodes may be starting" if can_add_nodes() else "add a node with `ray start --address`"
             if resource == "GPU" and (lack := _lack_of_type(gpu_type)):
                 logger.warning(f"{lack}; check --accelerator-type, or {remedy}")
+            elif resource == "CPU" and cpu_selector and not _has_unlabelled_cpu():
+                if can_add_nodes() and read_node_limits() is None:
+                    remedy += ", or the cluster needs a worker group without that label, as in rayjob-predict.yaml"
+                logger.warning(
+                    f"waiting for a CPU on a node without the label {GPU_LABEL}: the cluster has none; {remedy}"
+                    f"{own_reservation().remark}"
+                )
             elif not total:
                 logger.warning(f"waiting for a {resource}: the cluster has none; {remedy}{own_reservation().remark}")
             elif ray.get(attempts.has_begun.remote()):

@@ -44,6 +44,7 @@ from gblend.pipelines.ray_rows import (
     make_rows,
     require_same_media,
     take_results,
+    warn_of_held_gpus,
 )
 from gblend.pipelines.settings import PreprocessConfig
 from gblend.pipelines.shards.finished_shards import FinishedShard
@@ -89,7 +90,9 @@ class RayEngine:
 
         Closing the generator ends the tasks.
         """
-        remaining, claim, has_paths = iter(tasks), claim_of(config.out), config.media.is_local
+        remaining = iter(tasks)
+        claim = claim_of(config.out)
+        has_paths = config.media.is_local
         if (first := next(remaining, None)) is None:
             return
         groups = group_tasks(chain([first], remaining))
@@ -100,7 +103,11 @@ class RayEngine:
             weights = expect_file(config.features.flow.raft_weights, role="the weights")
             with_flow = [*expected, *expect_packages(["torchvision"]), *weights]
         most = max(1, min(count_cpus(work_s), len(rows)))  # Ray would warn of more tasks than rows.
-        gpus, cpu_features, selector = self._gpus(), self.cpu_features, cpu_nodes_only()
+        gpus = self._gpus()
+        if self.features.wants_gpu and not gpus:
+            warn_of_held_gpus()
+        cpu_features = self.cpu_features
+        selector = cpu_nodes_only()
         # Ray Data asks for machines for all steps together, so its own requests cannot have the selector of one step.
         shards = make_rows(rows, label_selector=None if gpus else selector)
         shards.context.target_max_block_size = 1  # Otherwise a task would collect its results until it ends.
@@ -127,7 +134,7 @@ class RayEngine:
                 num_cpus=0,  # Otherwise a small machine would have no CPU left for the first step.
             )
         try:
-            with closing(take_results(shards, steps=steps)) as results:
+            with closing(take_results(shards, steps=steps, cpu_selector=selector)) as results:
                 for row in results:
                     if row["error"] is not None:
                         raise ShardError(row["error"])

@@ -9,6 +9,8 @@ from collections.abc import Callable, Generator, Sequence
 from dataclasses import dataclass
 from typing import Any, Literal
 
+import ray
+
 from gblend.config import ComputeConfig
 from gblend.errors import InputError
 from gblend.pipelines.node_expectations import expect_job
@@ -18,12 +20,14 @@ from gblend.pipelines.ray_rows import (
     cpu_nodes_only,
     make_rows,
     take_results,
+    warn_of_held_gpus,
 )
 from gblend.process.machine_limits import can_add_nodes, read_node_limits
 from gblend.process.node_check import Expectation, checked_actor
+from gblend.process.reservation import own_reservation
 from gblend.ray_internals.data import requests_gpu_type
 from gblend.ray_internals.names import installed_ray
-from gblend.workers.placement import Resources, accelerator_of, count_fitting_workers, require_accelerator
+from gblend.workers.placement import Resources, accelerator_of, amounts_text, count_fitting_workers, require_accelerator
 from gblend.workers.resources import cluster_nodes
 
 logger = logging.getLogger(__name__)
@@ -65,6 +69,11 @@ def find_gpu_places(actor: Resources, accelerator_type: str | None, *, most: int
     unknown = most if grows and is_required else 0
     most = min(most, max(now, unknown if limits is None else limits.gpus))
     if is_required and not most:
+        if count_fitting_workers([node["Resources"] for node in ray.nodes() if node["Alive"]], actor):
+            raise InputError(
+                f"device cuda: no node has {amounts_text(actor)} left for a worker{own_reservation().remark}; reserve "
+                "less, because only workers run the model"
+            )
         raise InputError("device cuda: the cluster has no such GPU; leave --device out")
     nodes = [node for node in nodes if count_fitting_workers([node], actor)]
     return GpuPlaces(nodes=nodes, now=now, most=most, of_type=of_type)
@@ -91,10 +100,15 @@ def spread_rows(
         return
     is_required = device == "cuda" or accelerator_type is not None
     gpus = find_gpu_places({"GPU": 1.0, "CPU": 1.0}, accelerator_type, most=len(rows), is_required=is_required)
-    on_gpus, places, most = device != "cpu" and gpus.most > 0, gpus.now, gpus.most
+    on_gpus = device != "cpu" and gpus.most > 0
+    places = gpus.now
+    most = gpus.most
     if not on_gpus:
+        if device == "auto":
+            warn_of_held_gpus()
         places = count_fitting_workers(cluster_nodes(), {"CPU": 1.0, "memory": float(WORKER_BYTES)})
-        limits, unknown = read_node_limits(), len(rows) if can_add_nodes() else 0
+        limits = read_node_limits()
+        unknown = len(rows) if can_add_nodes() else 0
         most = unknown if limits is None else limits.cpus
     attempts = count_attempts()
     arguments = make_arguments("cuda" if on_gpus else "cpu", attempts)
@@ -106,4 +120,6 @@ def spread_rows(
         resources=gpus.of_type,
         label_selector=selector,
     )
-    yield from take_results(results, steps=[("GPU" if on_gpus else "CPU", attempts)], gpu_type=gpus.of_type)
+    yield from take_results(
+        results, steps=[("GPU" if on_gpus else "CPU", attempts)], gpu_type=gpus.of_type, cpu_selector=selector
+    )

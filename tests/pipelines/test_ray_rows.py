@@ -107,7 +107,7 @@ def test_preprocessing_starts_no_gpu_machine_on_aws(aws, started, labelled, tmp_
     ],
 )
 def test_work_for_cpus_stays_away_from_labelled_gpu_nodes_unless_there_are_no_others(monkeypatch, nodes, selector):
-    described = [{"Alive": True, "Resources": {"CPU": 4.0}, "Labels": labels} for labels in nodes]
+    described = [{"NodeID": "a", "Alive": True, "Resources": {"CPU": 4.0}, "Labels": labels} for labels in nodes]
     monkeypatch.setattr(ray_rows.ray, "nodes", lambda: described)
     assert ray_rows.cpu_nodes_only() == selector
 

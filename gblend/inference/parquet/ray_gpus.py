@@ -98,16 +98,22 @@ def predict_on_cluster(
     cpus = count_cpus(CLIP_S * len(clips))
     reserved = cpus_of_actor(gpus.nodes, cpus=cpus)
     most_tasks = max(1, min(cpus - reserved * gpus.now, len(tasks)))
-    entry, of_job = next(iter(parts[0].values())).source.entry, expect_job()
-    for_tasks, for_actors = [*of_job, *expect_media_store(entry)], [*of_job, *expect_prediction(trained, None)]
-    decoding, predicting, turns = count_attempts(), count_attempts(), take_turns()
-    reader, most_loaders = FileDecoder.of(trained, job, views), max(1, reserved) if cpu_limit() else MAX_LOADERS
+    entry = next(iter(parts[0].values())).source.entry
+    of_job = expect_job()
+    for_tasks = [*of_job, *expect_media_store(entry)]
+    for_actors = [*of_job, *expect_prediction(trained, None)]
+    decoding = count_attempts()
+    predicting = count_attempts()
+    turns = take_turns()
+    reader = FileDecoder.of(trained, job, views)
+    most_loaders = max(1, reserved) if cpu_limit() else MAX_LOADERS
+    selector = decoding_nodes()
     rows = make_rows(tasks, limits_memory=True)
     rows.context.target_max_block_size = 1  # Otherwise a task would collect its results until it ends.
     rows = rows.flat_map(
         checked_task(decode_clips, reader=reader, attempts=decoding, turns=turns, expectations=for_tasks),
         compute=TaskPoolStrategy(size=most_tasks if can_add_nodes() or cpu_limit() else None),
-        label_selector=decoding_nodes(),
+        label_selector=selector,
     ).flat_map(
         checked_actor(PredictClips, trained, job, views, predicting, most_loaders, expectations=for_actors),
         **concurrent_actors(gpus.now, most=gpus.most, calls=CALLS_PER_ACTOR),
@@ -115,7 +121,10 @@ def predict_on_cluster(
         num_cpus=reserved,
         resources=gpus.of_type,
     )
-    with closing(take_results(rows, steps=[("CPU", decoding), ("GPU", predicting)], gpu_type=gpus.of_type)) as results:
+    results = take_results(
+        rows, steps=[("CPU", decoding), ("GPU", predicting)], gpu_type=gpus.of_type, cpu_selector=selector
+    )
+    with closing(results):
         yield from _complete_parts(_take_tables(results, turns), parts)
 
 

@@ -66,7 +66,10 @@ def test_the_rows_of_the_tasks_complete_every_part_even_if_they_come_twice(of_pa
 
 @pytest.mark.parametrize(("flags", "selector"), [("--no-monitor", {"gblend-gpu": "!yes"}), ("", {})])
 def test_gpu_nodes_decode_unless_kubernetes_would_start_them_for_that(monkeypatch, tmp_path, flags, selector):
-    nodes = [{"Alive": True, "Resources": {"CPU": 4.0}, "Labels": labels} for labels in ({}, {"gblend-gpu": "yes"})]
+    nodes = [
+        {"NodeID": "a", "Alive": True, "Resources": {"CPU": 4.0}, "Labels": labels}
+        for labels in ({}, {"gblend-gpu": "yes"})
+    ]
     monkeypatch.setattr(ray, "nodes", lambda: nodes)
     monkeypatch.setenv("HOME", str(tmp_path))
     monkeypatch.setenv("RAY_ADDRESS", "any")

@@ -12,10 +12,11 @@ from gblend.api.gpus import with_gpu_resources
 from gblend.config import ComputeConfig
 from gblend.errors import InputError
 from gblend.jobs.cli import main
-from gblend.pipelines.ray_rows import actor_pool, count_cpus, take_results
+from gblend.pipelines.ray_rows import actor_pool, count_cpus, cpu_nodes_only, take_results
+from gblend.process.logs import handle_log
 from gblend.process.machine_limits import count_cores, limit_cpus
 from gblend.process.reservation import Reservation
-from gblend.workers.actor_pool import find_gpu_places
+from gblend.workers.actor_pool import find_gpu_places, spread_rows
 from gblend.workers.resources import cluster_nodes, free_nodes, require_room, wait_text
 from tests.support.media import ordinary_clip
 
@@ -137,3 +138,50 @@ def test_a_ray_that_may_start_other_gpus_gets_a_warning(hold, monkeypatch, lines
     monkeypatch.setenv("KUBERAY_GEN_RAY_START_CMD", "ray start --head --no-monitor" if grows else "")
     find_gpu_places({"GPU": 1.0}, kind, most=9, is_required=True)
     assert ["other GPUs than --accelerator-type T4" in line for line in lines] == [True] * warnings
+
+
+@pytest.mark.parametrize(("amounts", "flag"), [({"GPU": 2.0}, "gpus"), ({"CPU": 4.0}, "cpus")])
+def test_an_actor_without_room_beside_the_entrypoint_names_its_flag(hold, amounts, flag):
+    hold(**amounts)
+    with pytest.raises(InputError, match=rf"left for a worker; .*--entrypoint-num-{flag}\); reserve less"):
+        find_gpu_places({"GPU": 1.0, "CPU": 1.0}, "T4", most=9, is_required=True)
+
+
+def test_actors_that_use_cpus_because_the_entrypoint_holds_all_gpus_warn(ray_session, monkeypatch, lines):
+    class Copy:
+        def __call__(self, row):
+            return row
+
+    monkeypatch.setattr("gblend.process.reservation._own", Reservation(amounts={"GPU": 1.0}))
+    assert [row["at"] for row in spread_rows([{"at": 7}], Copy, lambda *_: (), device="auto")] == [7]
+    assert "so they use CPUs; this job's entrypoint holds another 1 GPU (--entrypoint-num-gpus)" in lines[0]
+
+
+def label_as_gpu_nodes(monkeypatch, names: str) -> None:
+    nodes = [{**node, "Labels": {"gblend-gpu": "yes"} if node["NodeID"] in names else {}} for node in ray.nodes()]
+    monkeypatch.setattr(ray, "nodes", lambda: nodes)
+
+
+def test_gpu_nodes_take_cpu_tasks_if_the_entrypoint_holds_all_other_cpus(hold, monkeypatch):
+    label_as_gpu_nodes(monkeypatch, "b")
+    assert cpu_nodes_only() == {"gblend-gpu": "!yes"}
+    hold(CPU=4.0)
+    assert cpu_nodes_only() == {}
+
+
+def test_a_wait_on_kubernetes_beside_free_cpus_of_gpu_nodes_names_their_label(hold, monkeypatch):
+    label_as_gpu_nodes(monkeypatch, "ab")
+    monkeypatch.setenv("KUBERAY_GEN_RAY_START_CMD", "ray start --head --no-monitor")
+    monkeypatch.setattr("gblend.pipelines.ray_rows.FIRST_LINE_S", 0.0)
+    logged = threading.Event()
+    lines = []
+
+    def wait(**_):
+        assert logged.wait(10)
+        yield from ()
+
+    dataset = Mock(spec=ray.data.Dataset, iter_batches=wait)
+    with handle_log(lambda record: (lines.append(record.getMessage()), logged.set())):
+        list(take_results(dataset, steps=[("CPU", None)], cpu_selector=cpu_nodes_only()))
+    assert lines[0].startswith("waiting for a CPU on a node without the label gblend-gpu: the cluster has none")
+    assert "needs a worker group without that label" in lines[0]
