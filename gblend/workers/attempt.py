@@ -6,6 +6,8 @@ from contextlib import contextmanager, suppress
 from dataclasses import dataclass
 from typing import Any
 
+import ray
+
 from gblend.config import ComputeConfig
 from gblend.pipelines.node_expectations import expect_job, expect_packages
 from gblend.process.durations import Report
@@ -28,15 +30,16 @@ class Attempt:
     owner: str | None
     """Its owner file (`gblend.storage.outputs`); None if it writes to no claimed directory."""
     working_directory: str = ""
-    """That of the driver, in which the relative paths of models and weights begin."""
+    """The driver's directory, in which the relative paths of models and weights begin."""
 
     def prepare_node(self) -> str | None:
         """Enter the driver's working directory if this node has it, and return the first expectation that is not met.
 
-        Ray Train starts its workers in a temporary directory.
+        A worker stays in an uploaded ``working_dir``, because its node may have other files at the driver's path.
         """
-        with suppress(OSError):  # Without it, the expectations name the files that are missing.
-            os.chdir(self.working_directory)
+        if not ray.get_runtime_context().runtime_env.get("working_dir"):
+            with suppress(OSError):  # Without it, the expectations name the files that are missing.
+                os.chdir(self.working_directory)
         return find_mismatch(self.expectations)
 
     def work(self, process: WorkerProcess, log: WorkerLog) -> Any:

@@ -63,6 +63,9 @@ KEEPALIVE = {"RAY_grpc_client_keepalive_time_ms": "60000", "RAY_grpc_client_keep
 """Environment variables of a driver of Ray Data, unless the user has set them. Ray 2.60 gives up a silent node after a
 minute, but repeats its tasks only when their connections time out, by default after seven."""
 
+KEEP_DIRECTORY = {"RAY_CHDIR_TO_TRIAL_DIR": "0"}
+"""Without this variable in the driver, Ray Train moves its workers from an uploaded directory to a temporary one."""
+
 ONE_THREAD = {"OMP_NUM_THREADS": "1"}
 
 WORKER_SETUP = {"worker_process_setup_hook": "gblend.process.collector.collect_rarely"}
@@ -93,7 +96,8 @@ def connect(*, num_cpus: int | None = None, uses_ray_data: bool = False) -> Iter
     warn_of_untested_ray(ray.__version__)
     if ray.is_initialized():
         _count_reservation()
-        yield
+        with environment_variables(KEEP_DIRECTORY):
+            yield
         return
     if uses_ray_data:
         import_module("ray.data")  # A later import would reset the levels of its loggers.
@@ -111,7 +115,8 @@ def connect(*, num_cpus: int | None = None, uses_ray_data: bool = False) -> Iter
             scratch = _start(num_cpus)
         try:
             _count_reservation()
-            yield
+            with environment_variables(KEEP_DIRECTORY):
+                yield
         finally:
             with keep_sigterm_handler():  # Ray resets it in the operating system, which `signal.getsignal` hides.
                 ray.shutdown()

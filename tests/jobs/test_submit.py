@@ -97,3 +97,32 @@ def test_a_job_does_not_wait_for_the_cpu_that_its_entrypoint_holds(job_server, p
     ended = job_server.as_typed("--entrypoint-num-cpus=1", "--working-dir=.", "--", sys.executable, *line.split())
     assert ended.returncode == 1
     assert re.search(r"error: 2 workers .* room for 1; .* entrypoint holds another 1 CPU", ended.stdout)
+
+
+LAB_WITH_A_FILE = """
+import pathlib, torch
+FACTOR = float(pathlib.Path("factor.txt").read_text())
+def loss(logits, labels): return FACTOR * torch.nn.functional.cross_entropy(logits, labels, reduction="none")
+"""
+
+FIT_ELSEWHERE = """
+import os, sys, numpy as np, gblend as gb, lab
+os.chdir(sys.argv[1])  # The nodes have this directory too, without the uploaded files.
+data = gb.Dataset.from_arrays({"a": np.eye(30)}, np.arange(30) % 2, out="data")
+config = gb.recipes.features().with_settings({"epochs": 1, "min_epoch_steps": 0, "loss.callable": lab.loss})
+gb.fit(data, config, out="run", compute=gb.ComputeConfig(workers=int(sys.argv[2])))
+"""
+
+
+@pytest.mark.parametrize(
+    "workers", [pytest.param(1, marks=pytest.mark.slow), pytest.param(2, marks=pytest.mark.release)]
+)
+def test_workers_stay_in_the_uploaded_directory(job_server, tmp_path, workers):
+    project = tmp_path / "project"
+    project.mkdir()
+    (project / "factor.txt").write_text("2")
+    (project / "lab.py").write_text(LAB_WITH_A_FILE)
+    (project / "main.py").write_text(FIT_ELSEWHERE)
+    ended = job_server.ended("main.py", str(tmp_path), str(workers), cwd=project)
+    assert ended.returncode == 0, ended.stdout + ended.stderr
+    assert (tmp_path / "run" / "result.json").exists()
