@@ -10,6 +10,7 @@ obstore, which would wait forever for threads that the fork has not copied.
 
 import logging
 import os
+import re
 import sys
 import threading
 import time
@@ -18,6 +19,7 @@ from datetime import UTC, datetime, timedelta
 from functools import lru_cache, partial
 from pathlib import Path
 from typing import Any
+from urllib.parse import urlsplit
 
 import fsspec.asyn
 
@@ -48,6 +50,9 @@ FOLLOWED_SETTINGS = frozenset(
     )
 )
 """Arguments of s3fs that reach obstore, or that do not affect a range request."""
+
+GLOBAL_ENDPOINT = re.compile(r"s3(-fips\.us-east-1)?\.amazonaws\.com$")
+"""The end of the host in botocore's presigned URLs. It does not serve the regions that AWS opened after March 2019."""
 
 _has_inherited_obstore = False
 
@@ -147,8 +152,7 @@ def _client_like(fs: Any, bucket: str) -> Any:
     from botocore.httpsession import get_cert_path
     from obstore.store import S3Store
 
-    # botocore decides whether the bucket is a part of the host or of the path.
-    address = fs.sign(f"{bucket}/key").partition("?")[0].removesuffix("/key")
+    address = _address_of(fs, bucket)
     bundle = fs.session.get_config_variable("ca_bundle") or os.environ.get("REQUESTS_CA_BUNDLE")  # As botocore.
     region = fs.s3.meta.region_name
     options: Any = {
@@ -156,6 +160,10 @@ def _client_like(fs: Any, bucket: str) -> Any:
         "connect_timeout": timedelta(seconds=fs.connect_timeout),
         "read_timeout": timedelta(seconds=fs.read_timeout),
         "pool_idle_timeout": timedelta(seconds=IDLE_S),
+        # botocore has found that no proxy applies. obstore reads the variables by other rules, unless it is given a
+        # proxy. So it gets one that no request uses.
+        "proxy_url": address,
+        "proxy_excludes": urlsplit(address).hostname,
     }
     if address.startswith("https://"):
         options["root_certificate"] = Path(get_cert_path(bundle or True)).read_bytes()
@@ -170,6 +178,14 @@ def _client_like(fs: Any, bucket: str) -> Any:
         client_options=options,
         retry_config={"max_retries": 0},
     )
+
+
+def _address_of(fs: Any, bucket: str) -> str:
+    """Return the URL at which s3fs reads a bucket."""
+    # botocore decides whether the bucket is a part of the host or of the path.
+    signed = urlsplit(fs.sign(f"{bucket}/key"))
+    host = GLOBAL_ENDPOINT.sub(urlsplit(fs.s3.meta.endpoint_url).netloc, signed.netloc)
+    return f"{signed.scheme}://{host}{signed.path.removesuffix('/key')}"
 
 
 def _credentials(fs: Any) -> Any:

@@ -21,6 +21,7 @@ import pytest
 
 from gblend.errors import StoreError
 from gblend.storage import s3_ranges
+from gblend.storage.clients import open_fs
 from gblend.storage.files import Store
 from gblend.storage.s3_ranges import read_range
 
@@ -268,3 +269,38 @@ def test_a_proxy_is_not_bypassed(server, monkeypatch):
     with pytest.raises(StoreError):
         read()
     assert server.seen == []
+
+
+@pytest.mark.parametrize(
+    "variables", [{"no_proxy": "127.0.0.1:PORT"}, {"no_proxy": "*"}, {"no_proxy": "127.0.0.1", "NO_PROXY": "localhost"}]
+)
+def test_obstore_bypasses_a_proxy_where_s3fs_does(server, monkeypatch, variables):
+    monkeypatch.delenv("NO_PROXY", raising=False)
+    for name in ("https_proxy", "HTTPS_PROXY"):
+        monkeypatch.setenv(name, f"http://127.0.0.1:{server.server_port}")  # It fails, because it expects TLS.
+    for name, value in variables.items():
+        monkeypatch.setenv(name, value.replace("PORT", str(server.server_port)))
+    read()
+    assert clients(server) == ["obstore"]
+
+
+@pytest.mark.parametrize(
+    ("bucket", "region", "variant", "address"),
+    [
+        ("bucket", "eu-south-1", "", "bucket.s3.eu-south-1.amazonaws.com"),
+        ("my.bucket", "eu-south-1", "", "s3.eu-south-1.amazonaws.com/my.bucket"),
+        ("bucket", "cn-north-1", "", "bucket.s3.cn-north-1.amazonaws.com.cn"),
+        ("bucket", "us-west-2", "FIPS", "bucket.s3-fips.us-west-2.amazonaws.com"),
+        ("bucket", "eu-south-1", "DUALSTACK", "bucket.s3.dualstack.eu-south-1.amazonaws.com"),
+    ],
+)
+def test_obstore_gets_the_regional_endpoint(monkeypatch, bucket, region, variant, address):
+    """The address is only computed: no request is made."""
+    pytest.importorskip("s3fs")
+    for name in ("AWS_ENDPOINT_URL", "AWS_ENDPOINT_URL_S3"):
+        monkeypatch.delenv(name, raising=False)
+    monkeypatch.setenv("AWS_DEFAULT_REGION", region)
+    if variant:
+        monkeypatch.setenv(f"AWS_USE_{variant}_ENDPOINT", "true")
+    fs, _ = open_fs(f"s3://{bucket}", key="made-up", secret="made-up", skip_instance_cache=True)
+    assert f"https://{address}" in s3_ranges._client_like(fs, bucket).config.values()
