@@ -26,13 +26,16 @@ def with_network_of_weights(traced: TracedConfig, begun: dict[str, Any], trained
     if begun:
         return traced.fill({POOLING: begun.get(POOLING, "auto"), EPS: begun.get(EPS)}, Origin.BEGUN)
     usual_pooling = replace(model, visual_pooling="auto").stem_pooling
-    pooling, eps = (usual_pooling, DEFAULT_EPS) if trained is None else (trained.pooling, trained.eps)
+    pooling = usual_pooling if trained is None else trained.pooling
+    eps = DEFAULT_EPS if trained is None else trained.eps
     settings = {POOLING: "auto" if pooling == usual_pooling else pooling, EPS: None if eps == DEFAULT_EPS else eps}
     filled = traced.fill(settings, Origin.WEIGHTS)
     if trained is None:
         _warn_of_unknown_network(model, filled.config.model, has_open_eps=traced.is_open(EPS))
     else:
         _log_what_is_taken(model, filled.config.model, trained)
+        if trained.has_either_pooling and traced.is_open(POOLING):
+            _warn_of_assumed_pooling(model.visual_weights, trained)
     return filled
 
 
@@ -60,6 +63,14 @@ def _log_what_is_taken(before: ModelConfig, now: ModelConfig, trained: TrainedWi
         taken.append(f"RGB normalized with mean {mean} and standard deviation {std}")
     if taken:
         logger.info(f"{now.visual_weights} gets the settings of {trained.source}: {', '.join(taken)}")
+
+
+def _warn_of_assumed_pooling(path: str, trained: TrainedWith) -> None:
+    other = "none" if trained.pooling == "max" else "max"
+    logger.warning(
+        f"note: {path} does not tell its pooling, so it gets {trained.pooling}, like the published weights; if it was "
+        f"trained with the default network of {trained.source}, add --model.visual-pooling {other}"
+    )
 
 
 def _warn_of_unknown_network(before: ModelConfig, now: ModelConfig, *, has_open_eps: bool) -> None:

@@ -69,7 +69,7 @@ class TrainedWith:
     pooling: Literal["max", "none"]
     """The pooling after the stem."""
     has_either_pooling: bool = False
-    """Whether the library also makes the network with the other pooling, so that a user may well choose that one."""
+    """Whether only the published weights have ``pooling``, and the library makes the other network by default."""
     eps: float = DEFAULT_EPS
     """The eps of BatchNorm."""
     normalization: Normalization | None = None
@@ -139,8 +139,7 @@ def convert_layout(file: WeightFile, *, path: str) -> tuple[State, TrainedWith |
         return _of_mmaction(renamed, parse_config(file.mmaction_config))
     if "blocks.0.conv.weight" in state:
         renamed = _renamed(state, _FROM_PYTORCHVIDEO)
-        windows = CSN_WINDOWS if _is_csn(renamed) else None
-        return renamed, TrainedWith(source="PyTorchVideo", pooling="max", normalization=SLOWFAST, windows=windows)
+        return renamed, _of_pytorchvideo(renamed)
     renamed = _renamed(state)
     if "conv1.weight" in state and state["conv1.weight"].dim() == 4:
         return renamed, _of_image_model()
@@ -180,6 +179,12 @@ def _is_csn(state: State) -> bool:
     """Return whether the first block has a depthwise convolution."""
     kernels = [values for name, values in state.items() if name.startswith("stages.0.0.") and values.dim() == 5]
     return any(kernel.shape[1:] == (1, 3, 3, 3) for kernel in kernels)
+
+
+def _of_pytorchvideo(state: State) -> TrainedWith:
+    trained = TrainedWith(source="PyTorchVideo", pooling="max", normalization=SLOWFAST)
+    # The published CSN-101 pools after its stem, and ``create_csn`` by default does not.
+    return replace(trained, has_either_pooling=True, windows=CSN_WINDOWS) if _is_csn(state) else trained
 
 
 def _of_image_model() -> TrainedWith:

@@ -223,4 +223,10 @@ FAMILIES = {
         settings={"visual_block": "r2d", "visual_layers": (1, 1, 1, 1), "visual_width": 64},
     ),
     "PyTorchVideo CSN": csn("ir_csn", store=pytorchvideo_file, statistics=SLOWFAST),
+    "PyTorchVideo create_csn": Family(
+        make=lambda: video_network(video.Bottleneck, depthwise, pools=False),
+        store=pytorchvideo_file,
+        statistics=SLOWFAST,
+        settings={"visual_block": "ir_csn", "visual_residual": "bottleneck", "visual_pooling": "none"},
+    ),
 }

@@ -102,14 +102,23 @@ def test_a_file_replaces_the_trunk_of_a_source_run_with_its_eps_and_normalizatio
     assert (features(gb.load_network(run.path).network) - expected).norm() < 1e-3 * expected.norm()
 
 
-@pytest.mark.parametrize("name", ["VMZ R(2+1)D-152", "VMZ R(2+1)D-152 with use_pool1"])
-def test_neither_pooling_of_r2plus1d_152_gets_a_warning(name, data, tmp_path, lines):
-    FAMILIES[name].publish(file := tmp_path / "r2plus1d.pth", FRAMES)
+@pytest.mark.parametrize(
+    ("name", "suggested"),
+    [
+        ("VMZ R(2+1)D-152", ["max"]),
+        ("VMZ R(2+1)D-152 with use_pool1", []),
+        ("PyTorchVideo CSN", ["none"]),
+        ("PyTorchVideo create_csn", []),
+    ],
+)
+def test_a_pooling_that_the_file_cannot_tell_gets_a_note_unless_a_flag_sets_it(name, suggested, data, tmp_path, lines):
+    FAMILIES[name].publish(file := tmp_path / "weights.pth", FRAMES)
     config = resolve_config(recipe(FAMILIES[name].model_settings(file)), data=data, out=f"{tmp_path}/run")
     gb.make_model(("rgb",), 2, config.model, seed=0)
-    taken, windows = lines
-    assert "gets the settings of VMZ's port" in taken
-    assert "read 32 frames of 112 px" in windows
+    taken, *notes, windows = lines
+    assert f"gets the settings of {name.split()[0]}" in taken
+    assert [note.partition("add --model.visual-pooling ")[2] for note in notes] == suggested
+    assert f"read 32 frames of {112 if 'VMZ' in name else 224} px" in windows
 
 
 def test_a_checkpoint_without_its_run_gets_a_note_on_eps(started, data, tmp_path, lines):
