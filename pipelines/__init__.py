@@ -5,6 +5,7 @@
         shards/finished_shards.py          what finished shards hold
         shards/plan.py                     which clips go into which new shard
       engines.py                           threads of this machine, or a Ray cluster (ray_writer.py)
+        ray_rows.py                        makes the Ray dataset, with a task for each row, and runs it
         node_expectations.py               what each node of that cluster must have
         shards/write_shard.py              one shard, clip by clip
           decoding/subprocess_client.py    asks a process that holds the decoder (subprocess_main.py)

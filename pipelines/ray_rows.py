@@ -96,7 +96,7 @@ def attempt_row(attempts: Any, name: str, *, claim: str | None = None) -> Iterat
     with new_owner(claim) as owner:
         begun, earlier = cast(Any, ray.get(attempts.begin.remote(name, owner)))
         if begun > MAX_ATTEMPTS:
-            raise DeadlyRowError(f"its worker died {MAX_ATTEMPTS} times, mostly for lack of memory")
+            raise DeadlyRowError(f"its worker died {MAX_ATTEMPTS} times, probably for lack of memory")
         # A node that comes back has seconds until it ends itself, in which it must not oust its successor.
         if earlier and not _is_node_alive():
             raise JobError(f"Ray has given up {node_name()}")

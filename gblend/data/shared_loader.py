@@ -223,7 +223,7 @@ class SharedLoader:
                 if isinstance(error, RuntimeError) and not str(error).startswith("DataLoader worker"):
                     raise
                 raise RuntimeError(
-                    f"a loader process was killed ({_first_line(error)}): mostly for lack of memory, or of room in "
+                    f"a loader process was killed ({_first_line(error)}): probably for lack of memory, or of room in "
                     f"/dev/shm; {_HINT}"
                 ) from error
             if isinstance(batch, Failure):
@@ -300,7 +300,7 @@ def read_into_slot(
             return Failure.of(error)
         return slot.message(batch, on_error=Failure.of)
     except (RuntimeError, OSError) as error:
-        line = f"a batch could not be handed over ({_first_line(error)}): mostly for lack of room in /dev/shm"
+        line = f"a batch could not be handed over ({_first_line(error)}): probably for lack of room in /dev/shm"
         return Failure(line=f"{line}; {_HINT}", trace=traceback.format_exc(), of_the_user=False)
 
 

@@ -67,7 +67,7 @@ class StreamLoader:
         try:
             batch = process.cut(clips, positions)
         except (EOFError, OSError) as error:
-            raise RuntimeError("a loader process was killed: mostly for lack of memory") from error
+            raise RuntimeError("a loader process was killed: probably for lack of memory") from error
         self._idle.put(process)
         if isinstance(batch, Failure):
             raise batch.as_error()

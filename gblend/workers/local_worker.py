@@ -130,10 +130,10 @@ def lost_reason(code: int | None, output: str) -> str:
     r"""Describe why a process ended.
 
     >>> lost_reason(-9, ""), lost_reason(-11, "a warning\nFatal error in libfoo\n")
-    ('its process was killed, mostly for lack of memory', 'its process ended by SIGSEGV: Fatal error in libfoo')
+    ('its process was killed, probably for lack of memory', 'its process ended by SIGSEGV: Fatal error in libfoo')
     """
     if code == -signal.SIGKILL:
-        return "its process was killed, mostly for lack of memory"
+        return "its process was killed, probably for lack of memory"
     how = f"by {signal.Signals(-code).name}" if code is not None and code < 0 else f"with status {code}"
     lines = [line.strip() for line in output.splitlines() if line.strip()]
     return f"its process ended {how}{f': {lines[-1]}' if lines else ''}"

@@ -139,7 +139,7 @@ def test_a_row_that_always_kills_its_worker_ends_with_a_problem(ray_session, tmp
             return {"problem": str(error)}
 
     results = list(take_results(make_rows([{"name": "train/00007"}]).map(die)))
-    assert results == [{"problem": "its worker died 4 times, mostly for lack of memory"}]
+    assert results == [{"problem": "its worker died 4 times, probably for lack of memory"}]
     assert len(list(tmp_path.iterdir())) == 4
 
 
