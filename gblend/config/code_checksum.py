@@ -8,11 +8,12 @@ what it misses.
 import ast
 import importlib.util
 import inspect
+import logging
 import sys
 from collections import defaultdict
 from collections.abc import Callable, Iterable
 from dataclasses import dataclass
-from functools import cache
+from functools import cache, partial
 from hashlib import sha256
 from importlib.machinery import ModuleSpec
 from pathlib import Path
@@ -21,6 +22,8 @@ from gblend.config.code_statements import ALL_NAMES, DottedName, Reference, Stat
 from gblend.config.custom_code import is_user_file
 from gblend.config.notebook_code import NotebookCode
 from gblend.errors import InputError
+
+logger = logging.getLogger(__name__)
 
 LIBRARIES = ("gblend", "timm", "torch", "torchaudio", "torchvision", "transformers")
 """Packages whose code has no checksum, because stored work outlives their upgrades."""
@@ -34,18 +37,39 @@ def is_custom_code(name: str) -> bool:
     return ":" in name and name.partition(":")[0].partition(".")[0] not in LIBRARIES
 
 
-def checksum_of_code(name: str) -> str:
-    """Return the SHA-256 of the code that an imported ``module:name`` uses, as a new process would import it."""
-    return _checksum_of_imported(name, source_of)
+def checksum_of_code(name: str, *, as_first_seen: bool = False) -> str:
+    """Return the SHA-256 of the code that an imported ``module:name`` uses, given the `source_of` its modules."""
+    read = partial(source_of, as_first_seen=as_first_seen)
+    named = _reference(name)
+    module = sys.modules[named.module]
+    is_own = _own_modules(named.module)
+    value = getattr(module, named.name[0])
+    if not read(named.module):
+        code = NotebookCode(value, module)
+        return _digest([*code.texts, *_UsedCode(code.references, is_own=is_own, read=read).texts()])
+    # Code keeps its checksum if it moves to another module, from which the named one imports it.
+    defined = _definition(value)
+    start = defined if defined is not None and is_own(defined.module) and read(defined.module) else named
+    used = _UsedCode([start], is_own=is_own, read=read, imported=[named.module])
+    return _digest([start.name[0], *used.texts(unnamed=start.module)])
 
 
 def require_reloaded(name: str) -> None:
-    """Raise `InputError` if this process would run other code than the files have, and store it with their checksum."""
-    if _checksum_of_imported(name, _source_at_import) != checksum_of_code(name):
+    """Raise `InputError` if this process has seen an edit of some code, and has not imported it again since."""
+    may_be_patched = "IPython.extensions.autoreload" in sys.modules  # It loads edits without an import.
+    if not may_be_patched and checksum_of_code(name, as_first_seen=True) != checksum_of_code(name):
         raise InputError(
             f"{name.partition('(')[0]} was edited after this process imported it; reload the edited modules with "
             "importlib.reload, or restart Python"
         )
+
+
+def warn_of_unseen_changes(name: str) -> None:
+    """Log the limits of the checksum, where work is kept that custom code may have made in the caller's process."""
+    logger.warning(
+        f"note: stored work of {name} is kept, but edits that were not reloaded and changes to a notebook's objects "
+        "may not be noticed; after such a change, choose another --out, or --name for features"
+    )
 
 
 @dataclass(frozen=True, kw_only=True, slots=True)
@@ -66,20 +90,6 @@ class CodeFiles:
         """Return the SHA-256 of the code on this machine; empty if it is missing."""
         texts = _UsedCode([self.start], is_own=self.modules.__contains__, read=source_of).texts()
         return _digest(texts) if source_of(self.start.module) else ""
-
-
-def _checksum_of_imported(name: str, read: Callable[[str], str]) -> str:
-    named = _reference(name)
-    module, is_own = sys.modules[named.module], _own_modules(named.module)
-    value = getattr(module, named.name[0])
-    if not read(named.module):
-        code = NotebookCode(value, module)
-        return _digest([*code.texts, *_UsedCode(code.references, is_own=is_own, read=read).texts()])
-    # Code keeps its checksum if it moves to another module, from which the named one imports it.
-    defined = _definition(value)
-    start = defined if defined is not None and is_own(defined.module) and read(defined.module) else named
-    used = _UsedCode([start], is_own=is_own, read=read, imported=[named.module])
-    return _digest([start.name[0], *used.texts(unnamed=start.module)])
 
 
 def _definition(value: object) -> Reference | None:
@@ -221,9 +231,10 @@ def _file_of(module: str) -> str:
     return getattr(sys.modules.get(module), "__file__", None) or getattr(_spec_of(module), "origin", None) or module
 
 
-def source_of(module_name: str) -> str:
-    """Return a module's source as it is on disk now, which is what a new worker imports; empty if it has none."""
-    module, file = sys.modules.get(module_name), _file_of(module_name)
+def source_of(module_name: str, *, as_first_seen: bool = False) -> str:
+    """Return a module's source as a new worker would import it, or as in `_first_seen`; empty if it has none."""
+    module = sys.modules.get(module_name)
+    file = _file_of(module_name)
     try:
         if module is not None:
             source = inspect.getsource(module)
@@ -236,10 +247,4 @@ def source_of(module_name: str) -> str:
         this_import = getattr(module, "__spec__", None) or module  # A reload gives the module another spec.
         if module_name not in _first_seen or _first_seen[module_name][0] is not this_import:
             _first_seen[module_name] = this_import, source
-    return source
-
-
-def _source_at_import(module_name: str) -> str:
-    """Return the source that a module had when it was first read after its import."""
-    source = source_of(module_name)
-    return _first_seen[module_name][1] if module_name in sys.modules else source
+    return _first_seen[module_name][1] if as_first_seen and module is not None else source

@@ -11,6 +11,7 @@ from typing import Any, Literal
 
 import numpy as np
 
+from gblend.config.code_checksum import warn_of_unseen_changes
 from gblend.data.clip_texts import TEXTS_KEY, ClipTexts
 from gblend.data.embedding_options import DEFAULT_OPTIONS, EmbeddingOptions
 from gblend.data.embedding_source import EmbeddingSource, modality_read_by
@@ -220,10 +221,12 @@ class EmbedSummary:
 
 def embed_dataset(config: EmbedConfig, *, step: Step, embed_shards: EmbedShards = embed_here) -> EmbedSummary:
     """Write ``<name>.arrow`` into every shard, in this process or by ``embed_shards``, then update ``dataset.json``."""
-    dataset, name = FinishedDataset(config.data), config.name
+    dataset = FinishedDataset(config.data)
+    name = config.name
     dataset.require_no_text(name)
     config = _with_videos(config, dataset)
-    embedder, done = ShardEmbedder(config), dataset.done
+    embedder = ShardEmbedder(config)
+    done = dataset.done
     counts = [of_split.get(embedder.reads) for of_split in dataset.info.present.values()]
     if not config.text and counts and not any(count is None or count for count in counts):
         raise InputError(f"no clip of {config.data} has {embedder.reads}, which {config.encoder} reads")
@@ -233,6 +236,8 @@ def embed_dataset(config: EmbedConfig, *, step: Step, embed_shards: EmbedShards 
     if embedder.dense is not None:
         embedder.dense.require_videos(done.keys() - kept)
     _remove_other(dataset, embedder.source, config, kept=kept)
+    if kept and embedder.source.code_sha256:
+        warn_of_unseen_changes(config.encoder)
     dataset.complete(embedder, embed_shards, kept=kept, step=step)
     of_name = {shard: replace(document, specs={name: document.specs[name]}) for shard, document in done.items()}
     spec = join_tensor_specs(of_name, dataset.info.columns)[name]

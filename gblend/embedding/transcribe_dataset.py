@@ -10,6 +10,7 @@ from typing import Any, Literal
 
 import pyarrow as pa
 
+from gblend.config.code_checksum import warn_of_unseen_changes
 from gblend.data.annotations import read_own_columns
 from gblend.data.clip_texts import SPEECH_KEY, TEXT_FIELDS, ClipTexts, speech_sources
 from gblend.data.embedding_source import SpeechSource
@@ -131,7 +132,8 @@ def transcribe_dataset(
     embed_shards: EmbedShards = embed_here,
 ) -> TranscribeSummary:
     """Write the transcripts of every shard to ``<name>.arrow``. ``embed_shards`` decides where that work runs."""
-    dataset, name = FinishedDataset(config.data), config.name
+    dataset = FinishedDataset(config.data)
+    name = config.name
     if name in dataset.info.columns or name in read_own_columns(config.data, dataset.info).column_names:
         raise InputError(f"{config.data} has another column {name!r}; choose another --name")
     transcriber = ShardTranscriber(config)
@@ -144,6 +146,8 @@ def transcribe_dataset(
             "replace it with --on-change redo"
         )
     kept = {shard for shard, done in dataset.done.items() if transcriber.is_done(shard, done)}
+    if kept and transcriber.source.recogniser_code_sha256:
+        warn_of_unseen_changes(config.model)
     dataset.complete(transcriber, embed_shards, kept=kept, step=step)
     texts = ClipTexts(config.data, dataset.info, name)
     transcript = [text for shard in dataset.info.shards for text in texts.of(shard.name)]

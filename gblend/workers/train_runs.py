@@ -15,6 +15,7 @@ from contextlib import nullcontext
 from dataclasses import dataclass, field, replace
 
 from gblend.config import ComputeConfig
+from gblend.config.code_checksum import require_reloaded, warn_of_unseen_changes
 from gblend.errors import InputError, JobError
 from gblend.estimation.probes import SubmitProbes
 from gblend.methods import find_method
@@ -25,7 +26,7 @@ from gblend.process.machine_limits import is_on_cluster
 from gblend.process.progress import progress
 from gblend.process.system import require_unix
 from gblend.runs.identity.run_files import delete_ray_directories
-from gblend.runs.identity.same_work import require_current_code
+from gblend.runs.identity.same_work import code_checksums
 from gblend.runs.plan import Plan
 from gblend.runs.progress import BRANCH_EPOCH, with_label
 from gblend.runs.tracking.loggers import open_group
@@ -65,6 +66,8 @@ def train_plans(
     Workers are stopped at ``deadline_s`` (`RunQueue.wait`).
     """
     delete_ray_directories(storage)  # A driver that was killed may have left some.
+    if compute.in_process:
+        _check_loaded_code(plans)
     plans = [plan for plan in plans if plan.pending]
     if not plans:
         return
@@ -79,9 +82,6 @@ def train_plans(
     limit = "up to " if any(plan.config.patience for plan in plans) else ""
     logger.info(f"to train: {runs}, {limit}{cost:.4g} branch epochs ({BRANCH_EPOCH})")
     if compute.in_process:
-        for plan in plans:
-            for run in plan.unfinished:
-                require_current_code(plan.config, run.spec.method)
         train_in_process(plans, compute)
         return
     with progress("train", "branch epochs", total=cost) as bar:
@@ -93,6 +93,15 @@ def train_plans(
                     train_on_cluster(plans, compute, storage=storage, report=bar.report, deadline_s=deadline_s)
         except RuntimeError as error:
             raise JobError(f"training failed: {error}") from error
+
+
+def _check_loaded_code(plans: Sequence[Plan]) -> None:
+    """Check the custom code of runs in this process, which may hold other code than the files have."""
+    uses = [(name, run) for plan in plans for run in plan.runs for name in code_checksums(plan.config, run.spec.method)]
+    for name in sorted({name for name, run in uses if not run.is_finished}):
+        require_reloaded(name)
+    for name in sorted({name for name, run in uses if run.trained_by is not None}):
+        warn_of_unseen_changes(name)
 
 
 def log_notes(plans: Sequence[Plan]) -> None:

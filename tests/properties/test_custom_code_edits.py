@@ -1,4 +1,4 @@
-"""An edit of custom code never returns old work, and unchanged code is never refused.
+"""Within the manual's limits, an edit of custom code returns no old work. Unchanged code is never refused.
 
 Every example of custom code calls ``value()``. `FORMS` are the ways in which a number can reach that function, and an
 edit changes the number. Python itself shows that each edit changes the value, and that no other change does.
@@ -9,9 +9,11 @@ import importlib
 import json
 import re
 import shutil
+import sys
 from dataclasses import fields
 from functools import partial
 from itertools import product
+from types import ModuleType
 
 import numpy as np
 import pytest
@@ -400,7 +402,7 @@ def test_a_model_whose_code_was_edited_warns_and_continues_no_predictions(projec
 def test_code_that_was_edited_but_not_reloaded_stores_nothing(project, with_data, point):
     job = partial(POINTS[point].job, on_change="redo")
     if point == "loss":
-        job = partial(jobs.fit, {"loss.callable": "lab:loss"}, compute=gb.ComputeConfig(in_process=True))
+        job = fit_in_process
     edit(project, "constant", POINTS[point].code, 2)
     job()
     shutil.rmtree("out", ignore_errors=True)
@@ -409,6 +411,48 @@ def test_code_that_was_edited_but_not_reloaded_stores_nothing(project, with_data
         job()
     project.reload()
     assert job()
+
+
+def fit_in_process(loss="lab:loss"):
+    return jobs.fit({"loss.callable": loss}, compute=gb.ComputeConfig(in_process=True))
+
+
+def test_an_edit_that_autoreload_has_patched_into_a_function_trains(project, with_data, monkeypatch):
+    monkeypatch.setitem(sys.modules, "IPython.extensions.autoreload", ModuleType("autoreload"))
+    edit(project, "function", LOSS, 2)
+    fit_in_process()
+    shutil.rmtree("out")
+    project.write(lab_files(FORMS["function"], LOSS, 30))
+    sys.modules["lab"].value.__code__ = (lambda: 30).__code__
+    fit_in_process()
+    work = stored_work()
+    assert work
+    project.restart()
+    fit_in_process()
+    assert stored_work() == work
+
+
+@pytest.mark.parametrize("point", ["loss", "extractor", "speech recognizer"])
+def test_work_of_code_that_was_edited_before_its_first_use_is_kept_with_a_note(project, with_data, lines, point):
+    job = fit_in_process if point == "loss" else POINTS[point].job
+    edit(project, "constant", POINTS[point].code, 2)
+    project.run_as("module")
+    project.write(lab_files(FORMS["constant"], POINTS[point].code, 30))
+    job()
+    assert not any("may not be noticed" in line for line in lines)
+    project.restart()
+    job()
+    assert sum("stored work of lab:" in line and "may not be noticed" in line for line in lines) == 1
+
+
+def test_a_run_of_a_notebook_is_kept_with_a_note(project, with_data, lines):
+    project.write(lab_files("import argparse\nargs = argparse.Namespace(k=2)\ndef value(): return args.k", LOSS, 0))
+    notebook = project.run_as("notebook")
+    fit_in_process(notebook.loss)
+    notebook.args.k = 3
+    fit_in_process(notebook.loss)
+    (note,) = [line for line in lines if "may not be noticed" in line]
+    assert "stored work of __main__:loss is kept" in note
 
 
 @pytest.mark.parametrize("non_edit", ["reload", "restart"])

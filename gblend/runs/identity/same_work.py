@@ -4,7 +4,7 @@ from collections.abc import Mapping
 from typing import Any
 
 from gblend.config import TrainConfig
-from gblend.config.code_checksum import checksum_of_code, is_custom_code, require_reloaded
+from gblend.config.code_checksum import checksum_of_code, is_custom_code
 from gblend.config.custom_code import import_object
 from gblend.config.settings import Settings, flatten_settings, setting_differences, with_defaults
 from gblend.config.upgrades import former_checksum_in_runs
@@ -43,12 +43,6 @@ def checksum_of_model_code(config: TrainConfig, method: str) -> str:
     """Return one checksum of the code that predictions depend on; empty if there is none."""
     names = _import_custom_code(config, method, section="model.")
     return fingerprint_of([*map(checksum_of_code, names)]) if names else ""
-
-
-def require_current_code(config: TrainConfig, method: str) -> None:
-    """Raise `InputError` if this process, which is about to train, has imported some of that code before an edit."""
-    for name in _import_custom_code(config, method):
-        require_reloaded(name)
 
 
 def _checksums(names: list[str]) -> dict[str, str]:
