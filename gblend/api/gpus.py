@@ -8,6 +8,8 @@ from collections.abc import Sequence
 from dataclasses import replace
 from typing import Any
 
+import torch
+
 from gblend.config import ComputeConfig, TrainConfig
 from gblend.config.compute_config import GPU_RESOURCES, GPU_SETTINGS
 from gblend.config.settings import Settings, to_flags
@@ -20,6 +22,7 @@ from gblend.networks.batch_norm import can_sync_batch_norm
 from gblend.process.machine_limits import can_add_nodes, is_on_cluster
 from gblend.runs.memory_count import count_memory, empty_inputs
 from gblend.runs.source_run import start_model
+from gblend.schemas.checks import require_one_of
 from gblend.workers.gpu_choice import choose_resources, choose_settings
 from gblend.workers.gpu_nodes import find_gpus, gpu_nodes
 from gblend.workers.placement import require_accelerator
@@ -88,3 +91,10 @@ def with_gpu_resources(compute: ComputeConfig, config: TrainConfig | None = None
     values |= {name: getattr(config, name) for name in GPU_SETTINGS if config is not None}
     logger.info(f"--gpus {compute.gpus} stands for {' '.join(to_flags(values))}")
     return replace(chosen, gpus=None)
+
+
+def require_device(device: str, *, may_be_remote: bool) -> None:
+    """Refuse a GPU that this machine lacks, unless a cluster may do the work."""
+    require_one_of("device", device, ("cpu", "cuda"))
+    if device == "cuda" and not (torch.cuda.is_available() or (may_be_remote and is_on_cluster())):
+        raise InputError("device cuda: there is no such GPU here; leave --device out")

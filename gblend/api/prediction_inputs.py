@@ -31,7 +31,7 @@ from gblend.pipelines.settings import is_clip_table
 from gblend.runs.trained_network import TrainedNetwork
 from gblend.schemas import TensorSpec
 from gblend.storage.files import is_directory
-from gblend.storage.paths import absolute
+from gblend.storage.paths import PathLike, absolute, path_text
 
 
 @dataclass(frozen=True, kw_only=True, slots=True)
@@ -43,6 +43,11 @@ class Inputs:
     total: int | None
     """Number of clips.
     None: they come from an iterator, which is not read ahead."""
+
+
+def media_root(videos: PathLike | None, *, follow_links: bool, frame_rate: float | None) -> MediaRoot:
+    """Return the root and its rules, given the arguments of a method of `Run`."""
+    return MediaRoot(url=path_text(videos or ""), follow_links=follow_links, frame_rate_hz=frame_rate)
 
 
 def open_inputs(given: Any, trained: TrainedNetwork, media: MediaRoot, *, limits: DecodeLimits) -> Inputs:

@@ -1,16 +1,21 @@
 """Lists of predictions, which convert to tables."""
 
-from collections.abc import Mapping
+import logging
+from collections.abc import Iterable, Mapping
 from dataclasses import dataclass
+from typing import Any
 
 import pyarrow as pa
 
 from gblend.aliases import old_names
 from gblend.api.tabular import Tabular, TabularList
+from gblend.errors import JobError
 from gblend.inference.formats import NUMBER, TEXT, clip_columns
 from gblend.inference.parquet.directory import read_parts
 from gblend.inference.prediction import THRESHOLD, Prediction
 from gblend.schemas.heads import head_name
+
+logger = logging.getLogger(__name__)
 
 __getattr__ = old_names(__name__)
 
@@ -49,3 +54,17 @@ class PredictionFiles(Tabular):
     def to_arrow(self) -> pa.Table:
         """Read all rows, in the order of the clips."""
         return read_parts(self.path)
+
+
+def with_logged_errors(results: Iterable[Any]) -> list[Any]:
+    """Return the results of all files, and log the failures.
+
+    Raise `JobError` if all files failed.
+    """
+    listed = list(results)
+    errors = [f"{result.file}: {result.error}" for result in listed if result.error is not None]
+    if errors and len(errors) == len(listed):
+        raise JobError(f"none of the {len(errors)} files could be predicted; {errors[0]}")
+    for error in errors:
+        logger.warning(error)
+    return listed

@@ -47,7 +47,9 @@ def public_members(value):
         defined = [name for name, each in vars(value).items() if getattr(each, "__module__", "") == value.__name__]
         names = getattr(value, "__all__", [*constants, *defined])
     elif inspect.isclass(value) and value.__module__.startswith(("gblend", "jobs", "pipelines", "schemas")):
-        names = [*getattr(value, "__dataclass_fields__", ()), *vars(value)]
+        bases = [base for base in value.__mro__[1:] if base.__module__.startswith("gblend.api")]
+        inherited = [name for base in bases for name in vars(base)]
+        names = [*getattr(value, "__dataclass_fields__", ()), *vars(value), *inherited]
     else:
         names = []
     return [name for name in dict.fromkeys(names) if not name.startswith("_")]

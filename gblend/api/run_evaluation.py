@@ -1,0 +1,101 @@
+"""The method of `Run` that scores it on a dataset or on labelled files."""
+
+import os
+from collections.abc import Sequence
+from contextlib import closing
+from dataclasses import replace
+from typing import TYPE_CHECKING, Any, Literal
+
+from gblend.api.evaluation import Evaluation, are_labelled_files, device_for_files, evaluate_dataset
+from gblend.api.gpus import require_device
+from gblend.api.prediction_inputs import media_root
+from gblend.api.run_models import RunModels
+from gblend.config import ComputeConfig
+from gblend.data.choose_window import Crops, Views
+from gblend.errors import InputError
+from gblend.inference.file_prediction import LIMITS, decode_job
+from gblend.inference.loaded_model import LoadedModel
+from gblend.schemas.checks import require_one_of
+from gblend.storage.outputs import choose_output
+from gblend.storage.paths import PathLike, absolute, require_suffix
+from gblend.training.mixed_precision import Precision, require_precision
+from gblend.workers.evaluate_run import EvaluationTask
+
+if TYPE_CHECKING:  # It is imported where it is used, so that other jobs start sooner.
+    import gblend.api.file_evaluation
+
+
+class EvaluationMixin(RunModels):
+    """Evaluation of clips."""
+
+    def evaluate(
+        self,
+        data: Any = None,
+        *,
+        split: Literal["train", "val", "test"] = "test",
+        views: int = 10,
+        crops: Crops = "centre",
+        missing: Literal["auto", "drop", "zero"] = "auto",
+        without: Sequence[str] = (),
+        out: PathLike | None = None,
+        compute: ComputeConfig | None = None,
+        videos: PathLike | None = None,
+        groups: str = "",
+        follow_links: bool = False,
+        frame_rate: float | None = None,
+        images: bool = True,
+        precision: Precision = "fp32",
+    ) -> "Evaluation | gblend.api.file_evaluation.FileEvaluation":
+        """Score every head and predictor on a split, averaged over several windows of each clip.
+
+        The predictions for every clip are saved beside the scores (`Evaluation.clips_path`), also without labels.
+        Labelled files give a `FileEvaluation`: the score of `predict` with its interval, and the report of `auto`.
+
+        Args:
+            data: A dataset with the same features, or a folder or table of labelled files as for `gblend.auto`.
+                Classes are matched by name. Default: the dataset that the run was trained on.
+            split: The split to score. Of files without a test split, val is scored, or else all.
+            views: Windows per clip, spread evenly in time. 1 is the central window, as in training.
+            crops: Crops per window: ``centre``, or ``three`` along the longer side of the frame.
+            missing: Clips that lack a modality: ``drop`` leaves them out, and ``zero`` scores each head on those that
+                it can predict. ``auto`` does what training did.
+            without: Modalities to hide from the model.
+            out: JSON file to write. Default: in ``evaluation/`` of the run directory, unless that is read-only.
+            compute: Workers and their resources.
+            videos: For a table of files, their root. Default: the folder of the table.
+            groups: For a folder, which files have the same source, as for `gblend.auto`. The interval depends on it.
+            follow_links: For files, follow links that lead out of their root.
+            frame_rate: For files, the frames per second of folders of frames, as for `gblend.auto`.
+            images: For files, whether the report has frames and spectrograms.
+            precision: Precision of the model, as for `iter_predictions`.
+        """
+        require_suffix(os.fspath(out or ""), ".json", holds="JSON")
+        require_one_of("missing", missing, ("auto", "drop", "zero"))
+        require_precision(precision)
+        self._require_own_model()
+        windows = Views(windows_in_time=views, crops=crops)
+        out = absolute(out) if out else ""
+        if are_labelled_files(data):
+            from gblend.api.file_evaluation import default_path, evaluate_files, list_files
+
+            device = device_for_files(compute, missing=missing, without=without)
+            require_device(device, may_be_remote=False)
+            media = media_root(videos, follow_links=follow_links, frame_rate=frame_rate)
+            files = list_files(data, media, groups=groups, split=split)
+            out = choose_output(out, default_path(self.path, data, files, split=split, views=windows))
+            model = LoadedModel(replace(self._read_model("", precision), predicts_alone=True), device=device)
+            job = decode_job(model.trained, limits=LIMITS)
+            with closing(model):
+                return evaluate_files(files, media, model, job, self.config, views=windows, out=out, images=images)
+        if frame_rate is not None:
+            raise InputError("--frame-rate needs a --data that names labelled folders of frames")
+        if videos or groups or follow_links or not images:
+            raise InputError(
+                "--videos, --groups, --follow-links and --no-images need a --data that names labelled files"
+            )
+        data = absolute(data) if data else ""
+        without = (without,) if isinstance(without, str) else tuple(without)
+        task = EvaluationTask(
+            run=self.path, data=data, split=split, views=windows, missing=missing, without=without, precision=precision
+        )
+        return evaluate_dataset(self._finished, task, compute, out=out)
