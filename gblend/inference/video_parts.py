@@ -145,28 +145,36 @@ def _decode_local(
     decoder: DecoderClient, source: SourceRequest, job: DecodeJob, window: SlidingWindow
 ) -> Iterator[VideoPart]:
     stated = decoder.measure(source.entry)
-    video_s, seen_s, longest_s = stated.length_s, 0.0, job.limits.max_duration_s
+    video_s = stated.length_s
+    seen_s = 0.0
+    longest_s = job.limits.max_duration_s
     if window.every_s > longest_s and (video_s is None or video_s < window.every_s / 2):
         # The video may end before the first window, and no part is long enough to tell. Shorter steps show about where.
         for part in _decode_local(decoder, source, job, replace(window, every_s=longest_s / 2)):
             if isinstance(part.outcome, EncodedClip):
                 video_s = seen_s = part.start_s + part.outcome.presence["duration_s"]
     steps = max(1, round(max(PART_S, WINDOWS_PER_PART * window.length_s) / window.every_s))
-    count = min(MAX_PARTS, max(1, math.ceil((video_s or 0.0) / (steps * window.every_s))))
-    first, more, costly, goes_on = 0, 1, 0, True
+    part_count = min(MAX_PARTS, max(1, math.ceil((video_s or 0.0) / (steps * window.every_s))))
+    first_part = 0
+    next_part_count = 1
+    decoder_restarts = 0
+    goes_on = True
     while goes_on:
-        parts = [range(at * steps, (at + 1) * steps) for at in range(first, first + count)]
+        parts = [range(at * steps, (at + 1) * steps) for at in range(first_part, first_part + part_count)]
         clips = tuple(_request(part, job, window, video_s=video_s, seen_s=seen_s) for part in parts)
         goes_on = False
         for result in decoder.clips(replace(source, clips=clips), job):
-            clip, outcome = clips[result.index], result.outcome
+            clip = clips[result.index]
+            outcome = result.outcome
             yield VideoPart(steps=parts[result.index], start_s=clip.start_s or 0.0, outcome=outcome, video_s=video_s)
-            costly += isinstance(outcome, ClipFailure) and outcome.reason in COSTLY
-            if costly == MAX_COSTLY:
+            decoder_restarts += isinstance(outcome, ClipFailure) and outcome.reason in COSTLY
+            if decoder_restarts == MAX_COSTLY:
                 return
-            if result.index == count - 1:  # The video may be longer than it states, by a little or a lot.
+            if result.index == part_count - 1:  # The video may be longer than it states, by a little or a lot.
                 goes_on = _is_whole(result, clip, fps=job.features.rgb.fps)
-        first, count, more = first + count, more, min(2 * more, MAX_PARTS)
+        first_part += part_count
+        part_count = next_part_count
+        next_part_count = min(2 * next_part_count, MAX_PARTS)
 
 
 def _request(
