@@ -34,13 +34,16 @@ def ultrasound_note(data: str, videos: str) -> str:
 
 def _fraction_above(path: str, limit_hz: float) -> float:
 
-    parts, count, rate_hz = [], 0, 0
+    parts = []
+    count = 0
+    rate_hz = 0
     try:
-        with open(path, "rb") as file, av.open(file, "r") as container:
+        with open(path, "rb") as file, av.open(file, "r", metadata_errors="replace") as container:
             resampler = av.AudioResampler(format="flt", layout="mono")
             for frame in container.decode(audio=0) if container.streams.audio else ():
                 parts += [mono.to_ndarray()[0] for mono in resampler.resample(frame)]
-                count, rate_hz = count + frame.samples, frame.sample_rate
+                count += frame.samples
+                rate_hz = frame.sample_rate
                 if count >= SAMPLES:
                     break
     except (FFmpegError, OSError, ValueError):  # The file may be gone, or have no audio that PyAV reads this way.

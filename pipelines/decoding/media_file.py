@@ -18,6 +18,7 @@ from typing import Any
 import av
 import av.container
 import numpy as np
+from av.container import InputContainer
 from av.error import FFmpegError
 
 from gblend.pipelines.decoding.clip_types import DecodeLimits, Medium, VideoLength
@@ -120,10 +121,11 @@ class MediaFile:
 
     def _open(self) -> None:
         try:
-            self._container = av.open("file:" + os.path.abspath(self._path), options=SAFE_OPTIONS)
+            self._container = _open_container(self._path, SAFE_OPTIONS)
         except FFmpegError as error:
             raise open_error(self._path, error) from error
-        self._at_start, self.has_sought = True, False
+        self._at_start = True
+        self.has_sought = False
         container = self._container
         self.zero_s = min((container.start_time or 0) / av.time_base, self._first_dts_s)
         self.untimed = bool(container.format.flags & NO_TIMESTAMPS)
@@ -259,7 +261,7 @@ class MediaFile:
             return -np.inf
         with suppress(FFmpegError, OverflowError):  # A damaged index only costs time.
             if self._for_keys is None:
-                self._for_keys = av.open("file:" + os.path.abspath(self._path), options=SAFE_OPTIONS | NO_DECODING)
+                self._for_keys = _open_container(self._path, SAFE_OPTIONS | NO_DECODING)
                 self._for_keys.flags &= ~GENERATED_PTS
             stream = self._for_keys.streams[self._tracks["video"]]
             self._for_keys.seek(round((self.zero_s + time_s) / stream.time_base), stream=stream, backward=True)
@@ -375,3 +377,8 @@ def _copy_packet(packet: Any) -> Any:
     copy.stream, copy.time_base, copy.is_keyframe = packet.stream, packet.time_base, packet.is_keyframe
     copy.pts, copy.dts, copy.duration = packet.pts, packet.dts, packet.duration
     return copy
+
+
+def _open_container(path: str, options: dict[str, str]) -> InputContainer:
+    # Tags come in any encoding, and by default PyAV raises for one that is not UTF-8.
+    return av.open("file:" + os.path.abspath(path), options=options, metadata_errors="replace")

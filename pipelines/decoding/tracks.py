@@ -12,6 +12,7 @@ tracks of the first video alone, and then all fragments. Those of a second video
 settings, unless both videos come from the same camera or program.
 """
 
+import math
 import os
 import re
 import struct
@@ -111,14 +112,15 @@ def duration_s(stream: Any) -> float | None:
 def clock_s(text: str) -> float | None:
     """Return the seconds of a time such as ``00:01:02.500``, or None for another text.
 
-    >>> clock_s("00:01:02.500000000"), clock_s("long")
-    (62.5, None)
+    >>> clock_s("00:01:02.500000000"), clock_s("long"), clock_s("0:0:inf")
+    (62.5, None, None)
     """
     try:
         hours, minutes, seconds = text.split(":")
-        return 3600 * int(hours) + 60 * int(minutes) + float(seconds)
-    except ValueError:
+        time_s = 3600 * int(hours) + 60 * int(minutes) + float(seconds)
+    except (ValueError, OverflowError):
         return None
+    return time_s if math.isfinite(time_s) else None
 
 
 def _count_frames(container: Any, streams: Iterable[Any]) -> Counter[int]:

@@ -42,6 +42,7 @@ def write_media(
     video_codec: str = "ffv1",
     audio_codec: str = "pcm_s16le",
     gop: int = 12,
+    title: str = "",
 ) -> Path:
     """Write one file and return its path.
 
@@ -60,6 +61,8 @@ def write_media(
             video.codec_context.gop_size = gop
         if waveform is not None:
             audio = container.add_stream(audio_codec, rate=rate, layout="mono")
+        for tagged in (container, *container.streams) if title else ():
+            tagged.metadata["title"] = title
         if video is not None:
             for i, time_s in enumerate(pts_s or ()):
                 frame = av.VideoFrame.from_ndarray(image(i), format="rgb24")
