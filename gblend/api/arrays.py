@@ -1,5 +1,6 @@
 """Datasets from arrays in memory, by way of the table of features that `preprocess` reads."""
 
+import logging
 import tempfile
 from collections.abc import Mapping
 from typing import Any
@@ -19,6 +20,8 @@ from gblend.pipelines.shards.dataset_plan import ChangedDatasetError
 from gblend.schemas import FeatureSpec
 from gblend.schemas.tables import SPLITS, pc
 from gblend.schemas.task import LABEL_PREFIX
+
+logger = logging.getLogger(__name__)
 
 OTHER_OUT = "choose another out= or delete it"
 
@@ -73,6 +76,8 @@ def table_of_arrays(features: Mapping[str, Any], labels: Any, *, groups: Any, sp
     ids = [f"{number:0{len(str(clips - 1))}}" for number in range(clips)]  # Sorted as text, they keep their order.
     if splits is None:
         given["split"] = _drawn_splits(next(iter(columns.values())), given.get("group", pa.array(ids)), seed)
+        if groups is None:
+            logger.info("note: the random split takes the clips as independent; if some have one source, pass groups=")
     return pa.table({"id": ids, **given, **columns, **tensors})
 
 

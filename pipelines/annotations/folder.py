@@ -29,7 +29,7 @@ from gblend.pipelines.annotations.files import (
 from gblend.pipelines.annotations.frame_folders import ADD_RATE, explain_frames, lie_beside_flow
 from gblend.pipelines.annotations.match_files import parent_folders, stems
 from gblend.pipelines.annotations.notes import LeftOutNote, SplitNote
-from gblend.pipelines.annotations.source_names import are_frames, join_groups, source_names, unclear_name
+from gblend.pipelines.annotations.source_names import are_frames, join_groups, source_names
 from gblend.pipelines.annotations.splits import check_shares, draw_splits, splits_of_folders
 from gblend.pipelines.annotations.table import Annotations, clip_table, draw_validation
 from gblend.pipelines.annotations.text_files import counted
@@ -111,7 +111,8 @@ def from_folder(
             f"the folder holds no media file as SPLIT/CLASS/FILE or CLASS/FILE ({found_text}); put the files of each "
             "class into a folder named for it, or list them in a table: gblend manifest csv"
         )
-    files, label = files.filter(in_class), label.filter(in_class)
+    files = files.filter(in_class)
+    label = label.filter(in_class)
     notes = [*levels.notes, *_check_frames(files, label)] if groups == "names" else []
     notes += counted(beside_video, "audio files beside a video of the same name are no clips")
     left_out = explain_left_out(every_file)
@@ -132,7 +133,8 @@ def from_folder(
         group = join_groups(_groups_of_views(uris, class_folders, groups, views), uris, first_views)
         notes += views.notes
     else:
-        group, first_views = _groups(uris, class_folders, groups), dict[str, str]()
+        group = _groups(uris, class_folders, groups)
+        first_views = dict[str, str]()
     with_copies = join_groups(group, uris, copies or {})
     if _single_groups(labels, with_copies).keys() == _single_groups(labels, group).keys():
         group = with_copies  # Otherwise, a class has one video alone, and could not be split.
@@ -140,7 +142,7 @@ def from_folder(
         group, single = _split_up_single_groups([first_views.get(uri, uri) for uri in uris], labels, group)
         drawn = draw_splits(labels, group, val=shares[0], test=shares[1], seed=seed, known=known)
         split = pa.array(drawn)
-        notes += single or _group_notes(uris, group, groups)
+        notes += single or _group_notes(group)
         if 0 < (tested := drawn.count("test")) < FEW and shares[1] < MORE:
             notes.append(
                 SplitNote(
@@ -273,19 +275,13 @@ def _split_up_single_groups(
     return [video if label in single else each for video, label, each in rows], [note]
 
 
-def _group_notes(uris: Sequence[str], groups: Sequence[str], rule: str) -> list[str]:
+def _group_notes(groups: Sequence[str]) -> list[str]:
     shared = sorted(group for group, count in Counter(groups).items() if count > 1)
-    if shared:
-        return [
-            f"the {len(uris)} clips are {len(set(groups))} groups, such as {shared[0]}, each in one split; --groups "
-            "changes what belongs together"
-        ]
-    example = unclear_name(uris, groups) if rule == "names" else None
-    if example is None:
+    if not shared:
         return []
     return [
-        f"every file is taken as a video of its own; if files such as {example} are parts or versions of one, add "
-        "--groups with a regular expression for what their paths share"
+        f"the {len(groups)} clips are {len(set(groups))} groups, such as {shared[0]}, each in one split; --groups "
+        "changes what belongs together"
     ]
 
 

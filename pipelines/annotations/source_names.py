@@ -14,7 +14,7 @@ People also sort copies of a file into two classes or splits, which `gblend.pipe
 """
 
 import re
-from collections import Counter, defaultdict
+from collections import defaultdict
 from collections.abc import Mapping, Sequence
 from typing import Any
 
@@ -38,9 +38,6 @@ CAMERA = r"[\W\d_]|vid|mov|img|dsc[nf]?|mvi|gopr|gx|gh|pxl|wa"
 
 UNNAMED = re.compile(rf"(?i)(?:{CAMERA}|video|movie|clip|recording|rec|file|v)*")
 """Matches names that say nothing about the source."""
-
-VERSION = re.compile(r"(?P<name>.*[^\W_])[_ .-]+(?:[a-z]+|\(\d+\))", re.IGNORECASE)
-"""Matches names that end in a word, as is usual for copies, edited copies and several cameras: ``take1_side``."""
 
 MIN_SOURCES = 5
 
@@ -113,28 +110,6 @@ def _are_counted(stems: Sequence[str]) -> bool:
     if None in names or len(names) > 1 or len(set(steps.tolist())) > 1:
         return False
     return (numbers[0].startswith("0") and len(numbers[0]) > 1) or len(numbers) >= MANY_FRAMES
-
-
-def unclear_name(paths: Sequence[str], sources: Sequence[str]) -> str | None:
-    """Return a path that may be one of several parts or versions of a video; None if there is none.
-
-    >>> paths = ["run/IMG_0001.MOV", "run/video_003.mp4"]
-    >>> unclear_name(paths, source_names(paths))
-    'run/video_003.mp4'
-    >>> paths = [f"run/take{take}_{camera}.mp4" for take in (1, 2) for camera in ("front", "side")]
-    >>> unclear_name(paths, source_names(paths))
-    'run/take1_front.mp4'
-    """
-    single = [path for path, source in zip(paths, sources, strict=True) if source == path]
-    for path in single:
-        match = NUMBERED.fullmatch(without_extension(split_source(path)[1]))
-        if match and not re.fullmatch(f"(?i)(?:{CAMERA})*", match["name"]):
-            return path
-    stems = [*map(without_extension, single)]
-    names = [match["name"] if (match := VERSION.fullmatch(stem)) else stem for stem in stems]
-    counts = Counter(names)
-    versions = [path for path, name in zip(single, names, strict=True) if counts[name] > 1]
-    return versions[0] if 2 * len(versions) > len(single) else None
 
 
 def leak_notes(paths: Sequence[str], splits: Sequence[str]) -> list[str]:

@@ -3,6 +3,8 @@
 from collections import Counter
 from dataclasses import replace
 
+import pyarrow as pa
+
 from gblend.pipelines.annotations import (
     CutConfig,
     CutVideos,
@@ -26,7 +28,7 @@ from gblend.pipelines.sources.build import (
 )
 from gblend.pipelines.sources.listing import list_videos, require_no_linked_clips
 from gblend.process.progress import progress
-from gblend.schemas.tables import SPLITS
+from gblend.schemas.tables import SPLITS, pc
 from gblend.schemas.task import UNCLEAR_EVENT
 
 CUT = CutConfig()
@@ -57,8 +59,23 @@ def _csv(
         clips = draw_all_splits(clips, val=val, test=test, known=flags.earlier_splits(drawn) | _drawn_before(clips))
     else:
         clips = draw_validation(clips, val, seed=0, known=_drawn_before(clips))
+    clips = _note_independence(clips, remedy="name it in a column 'group'")
     listing = flags.list_videos(folders_of_table(clips, flags.media))
     return build(clips, flags, listing=listing, copies=look_for_copies(listing), drawn=drawn)
+
+
+def _note_independence(clips: Annotations, *, remedy: str) -> Annotations:
+    """Add a note if a random split had files without a group. No name proves that a file has a source of its own."""
+    if not clips.drawn:
+        return clips
+    drawn = clips.table.filter(pc.is_in(clips.table["split"], pa.array(["train", *clips.drawn])))
+    files = pa.table({"name": drawn["name"], "group": pc.coalesce(drawn["group"], drawn["name"])})
+    sizes = files.group_by("group", use_threads=False).aggregate([("name", "count_distinct")])
+    alone = sizes["name_count_distinct"].to_pylist().count(1)
+    if alone < 2:
+        return clips
+    note = f"the random split takes {alone} files as independent; if some have the same source, {remedy}"
+    return replace(clips, notes=(*clips.notes, note))
 
 
 def _drawn_before(clips: Annotations) -> dict[str, str]:
@@ -106,6 +123,7 @@ def _folder(
     drawn = {"val": val, "test": test, "seed": seed, "groups": groups}
     known = flags.earlier_splits(drawn)
     clips = from_folder(files, task=task, shares=(val, test), seed=seed, groups=groups, copies=copies, known=known)
+    clips = _note_independence(clips, remedy="add --groups with a regular expression for what their paths share")
     with progress("read the texts beside the files", "files"):
         clips = add_texts_beside(clips, listing.root, files=files)
     return build(clips, flags, listing=listing, copies=copies, drawn=drawn)
@@ -144,6 +162,7 @@ def _events(
     known = flags.earlier_splits(drawn) if drawn else {}
     videos_cut = cut_clips(found, videos, config=cut, window_s=flags.window_s, task=task, copies=copies, known=known)
     clips = replace(videos_cut.clips, drawn=SPLITS) if drawn else videos_cut.clips
+    clips = _note_independence(clips, remedy="name them like match_part1.mp4, or give a table with a column 'split'")
     return replace(build(clips, flags, listing=listing, copies=copies, drawn=drawn), events=events_csv(videos_cut))
 
 

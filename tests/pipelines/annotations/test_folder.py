@@ -3,6 +3,7 @@ from collections import defaultdict
 
 import pytest
 
+import gblend as gb
 from gblend.pipelines.annotations import from_folder
 from gblend.pipelines.annotations.source_names import source_names
 from gblend.pipelines.annotations.splits import draw_splits
@@ -172,19 +173,32 @@ def test_a_class_of_one_source_is_split_with_a_note():
     assert annotations.notes[0].startswith("2 classes have one group each, such as cat with cat")
 
 
-@pytest.mark.parametrize(
-    "name",
-    ["take{}_front.mp4 take{}_side.mp4", "{}a.mp4 {}a_flip.mp4", "x{}x.mp4 x{}x (1).mp4"],
-    ids=["cameras", "changed", "copies"],
-)
-def test_versions_of_a_video_are_noted(name):
-    paths = [
-        f"{label}/{each}" for label in ("run", "sit") for i in range(5) for each in name.format(i, i).split(".mp4 ")
-    ]
-    paths = [path.removesuffix(".mp4") + ".mp4" for path in paths]
-    versions, few = from_folder(paths).notes
-    assert "are parts or versions of one, add --groups" in versions
-    assert few.startswith("the test split has 2 clips")
+@pytest.mark.parametrize("name", ["{:08}_{:05}.mp4", "IMG_{}{}.MOV", "take{}_{}side.mp4"])
+def test_a_random_split_without_groups_says_that_files_count_as_independent(tmp_path, name):
+    rows = []
+    for video in range(10):
+        label = ("run", "sit")[video % 2]
+        (tmp_path / "train" / label).mkdir(parents=True, exist_ok=True)
+        for part in range(2):
+            path = f"{label}/{name.format(video, part)}"
+            (tmp_path / "train" / path).write_text(path)
+            rows.append({"path": path, "label": label})
+
+    def notes(manifest):
+        return [note for note in manifest.report.notes if "takes 20 files as independent" in note]
+
+    root = tmp_path / "train"
+    assert "--groups" in notes(gb.Manifest.from_folder(root))[0]
+    assert "--groups" in notes(gb.Manifest.from_folder(tmp_path))[0]  # Only val is drawn.
+    assert "'group'" in notes(gb.Manifest.from_table(rows, videos=root, test=0.2))[0]
+    assert not notes(gb.Manifest.from_folder(tmp_path, val=0.0))
+    grouped = [{**row, "group": at // 2} for at, row in enumerate(rows)]
+    assert not notes(gb.Manifest.from_table(grouped, videos=root, test=0.2))
+
+
+def test_a_small_test_split_is_noted():
+    (note,) = from_folder([f"{label}/{i}.mp4" for label in ("run", "sit") for i in range(10)]).notes
+    assert note.startswith("the test split has 2 clips")
 
 
 def test_people_below_some_classes_are_noted():
