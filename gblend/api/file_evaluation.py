@@ -144,14 +144,16 @@ def evaluate_files(
     images: bool,
 ) -> FileEvaluation:
     """Predict and score the clips of a manifest, and write the files of `FileEvaluation` unless ``out`` is empty."""
-    trained, table = model.trained, manifest.table
-    tasks, matched = trained.inputs.by_key, matching_tasks(manifest.tasks, trained.inputs.tasks, manifest.videos)
+    trained = model.trained
+    table = manifest.table
+    tasks = trained.inputs.by_key
+    matched = matching_tasks(manifest.tasks, trained.inputs.tasks, manifest.videos)
     given = dict(zip(tasks, matched, strict=True))
     media = media.of_manifest(manifest.videos)
     inputs = open_inputs(manifest, trained, media, limits=job.limits)
     predictions = [*predict_inputs(inputs, model, job, views)]
     unseen = _unseen_clips(table, given, predictions, trained)
-    errors = [_why_not_predicted(each) for each in predictions]
+    errors = [each.error or "" for each in predictions]
     leaks = file_leaks(trained.directory, _identify_clips(manifest, media, job))
     is_known = leaks.is_seen
     notes = [*filter(None, [trained.result.unfinished]), *trained.precision_notes]
@@ -229,11 +231,6 @@ def _known_labels(table: pa.Table, given: Task, task: Task) -> pa.Array:
     numbers = {name: at for at, name in enumerate(task.classes)}
     known = [names and [numbers[name] for name in names if name in numbers] for names in _names(table, given)]
     return pa.array(known if task.kind == "multi" else [each[0] if each else None for each in known], task.arrow_type)
-
-
-def _why_not_predicted(prediction: Prediction) -> str:
-    reasons = (why for name, why in prediction.missing.items() if branch_of(name) == prediction.predict_by)
-    return prediction.error or next(reasons, "")
 
 
 def _identify_clips(manifest: Manifest, media: MediaRoot, job: DecodeJob) -> ScoredClips:

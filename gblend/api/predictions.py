@@ -59,11 +59,12 @@ class PredictionFiles(Tabular):
 def with_logged_errors(results: Iterable[Any]) -> list[Any]:
     """Return the results of all files, and log the failures.
 
-    Raise `JobError` if all files failed.
+    Raise `JobError` if all files failed, unless the caller can still read the outputs of some head.
     """
     listed = list(results)
     errors = [f"{result.file}: {result.error}" for result in listed if result.error is not None]
-    if errors and len(errors) == len(listed):
+    has_outputs = any(isinstance(result, Prediction) and result.outputs for result in listed)
+    if errors and len(errors) == len(listed) and not has_outputs:
         raise JobError(f"none of the {len(errors)} files could be predicted; {errors[0]}")
     for error in errors:
         logger.warning(error)

@@ -39,7 +39,7 @@ class PredictionMixin(RunModels):
     def predict(self, files: Any, **options: Any) -> Predictions:
         """Classify media files or features. A clip that fails is logged, and has an ``error``.
 
-        The arguments are those of `iter_predictions`. `JobError` is raised if no clip can be predicted.
+        The arguments are those of `iter_predictions`. `JobError` is raised if no head can predict any clip.
         """
         return Predictions(with_logged_errors(self.iter_predictions(files, **options)))
 

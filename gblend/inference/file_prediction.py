@@ -161,13 +161,18 @@ def with_progress(
 
     At the end, log how many clips lack one of the modalities.
     """
-    good = bad = 0
-    lacking, noted = Counter[str](), Counter[str]()
+    good = 0
+    bad = 0
+    lacking = Counter[str]()
+    noted = Counter[str]()
     with progress("predict", "files", total=total, is_shown=total != 1) as bar:
         for prediction in predictions:
-            good, bad = good + (prediction.error is None), bad + (prediction.error is not None)
-            lacking.update(f"{name}: {why}" for name, why in prediction.missing.items() if name in modalities)
-            noted.update(prediction.note_kinds)
+            if prediction.error is None:
+                good += 1
+                lacking.update(f"{name}: {why}" for name, why in prediction.missing.items() if name in modalities)
+                noted.update(prediction.note_kinds)
+            else:
+                bad += 1
             yield prediction
             bar.step(good + bad, total, f"{bad} failed" if bad else "")
     for kind, text in COUNTED_NOTES.items():

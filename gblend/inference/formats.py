@@ -26,11 +26,7 @@ def prediction_table(predictions: Sequence[Prediction], tasks: Mapping[str, Task
     types = {"file": TEXT, **CLIP_COLUMNS, "label": TEXT, "probability": NUMBER, "duration_s": NUMBER, "error": TEXT}
     columns = {name: pa.array([getattr(each, name) for each in predictions], kind) for name, kind in types.items()}
     columns["reason"] = pa.array([each.reason for each in predictions], TEXT)
-    notes = (
-        [each.note, *(why for name, why in each.missing.items() if branch_of(name) == each.predict_by)]
-        for each in predictions
-    )
-    columns["note"] = pa.array(["; ".join(filter(None, dict.fromkeys(texts))) or None for texts in notes], TEXT)
+    columns["note"] = pa.array([each.note or None for each in predictions], TEXT)
     classes = {head_name(key, "probabilities"): task.classes for key, task in tasks.items()}
     for key, name in zip(tasks, classes, strict=True):
         values = [each.outputs.get(head_name(key, each.predict_by)) for each in predictions]
@@ -62,18 +58,19 @@ def clip_columns(predictions: Sequence[Prediction]) -> dict[str, pa.DataType]:
 def line_text(line: dict[str, Any], *, heads: bool, with_note: bool = False) -> str:
     """Format the JSON line of one file as text: the main prediction and, if wanted, those of all heads."""
     file = f"{line['file']} (clip {line['clip_id']})" if "clip_id" in line else line["file"]
+    predictions = line.get("predictions", {})
     if "error" in line:
-        return f"{file}\n  error: {line['error']} ({line['reason']})"
-    predictions = line["predictions"]
-    predicted = [
-        f"{f'{task} ' if (task := task_key_of(name)) else ''}{', '.join(map(_class_text, best))}"
-        for name, best in predictions.items()
-        if branch_of(name) == line["predict_by"]
-    ]
-    prediction = f"{file}: {'; '.join(predicted) or 'no prediction by ' + line['predict_by']}"
+        prediction = f"{file}\n  error: {line['error']} ({line['reason']})"
+    else:
+        predicted = [
+            f"{f'{task} ' if (task := task_key_of(name)) else ''}{', '.join(map(_class_text, best))}"
+            for name, best in predictions.items()
+            if branch_of(name) == line["predict_by"]
+        ]
+        prediction = f"{file}: {'; '.join(predicted)}"
     if with_note:
         prediction += f" ({line['note']})"
-    if not heads:
+    if not (heads and predictions):
         return prediction
     columns = max(map(len, predictions.values()))
     titles = ["by", *(f"top {place}" for place in range(1, columns + 1))]

@@ -35,7 +35,7 @@ class Prediction:
     end_s: float | None = None
     """Its end."""
     error: str | None = None
-    """Why there is no prediction."""
+    """Why `predict_by` has no prediction. If only a modality is missing, other heads may have theirs in `outputs`."""
     reason: str | None = None
     """The kind of the error, as in the ledger of a dataset."""
     duration_s: float | None = None
@@ -79,7 +79,7 @@ class Prediction:
 
         ``task`` is needed if the run has several. ``by`` is a head or a predictor; default: `predict_by`.
         """
-        if self.error is not None:
+        if self.error is not None and not self.outputs:
             return []
         key = "" if "" in self.tasks and task == self.tasks[""].name else task
         name = head_name(key, by or self.predict_by)
@@ -93,8 +93,9 @@ class Prediction:
     def to_json(self, top: int | None = 5) -> dict[str, Any]:
         """Return the line that ``gblend predict`` prints, with this number of classes by every head and predictor."""
         clip = {} if self.clip_id is None else {"clip_id": self.clip_id, "start_s": self.start_s, "end_s": self.end_s}
-        if self.error is not None:
-            return {"file": self.file, **clip, "error": self.error, "reason": self.reason}
+        failure = {} if self.error is None else {"error": self.error, "reason": self.reason}
+        if failure and not self.outputs:
+            return {"file": self.file, **clip, **failure}
         best = {key: next(iter(predicted_class(self, key)), (None, None)) for key in self.tasks}
         by_task = {
             name: {key: pair[at] for key, pair in best.items()} for at, name in enumerate(("class", "probability"))
@@ -114,11 +115,12 @@ class Prediction:
             },
             "missing": dict(self.missing),
             **({"note": self.note} if self.note else {}),
+            **failure,
         }
 
     def __repr__(self) -> str:
         if self.label is None:
-            why = self.error or ", ".join({*self.missing.values()}) or f"no class reaches {THRESHOLD}"
+            why = self.error or f"no class reaches {THRESHOLD}"
             return f"Prediction({self.file!r}, no label: {why})"
         return f"Prediction({self.file!r}, label={self.label!r}, probability={self.probability:.3f})"
 
@@ -138,16 +140,20 @@ def prediction_of(
     note_kinds: Mapping[NoteKind, bool],
     duration_s: float | None = None,
 ) -> Prediction:
-    """Return the prediction for a clip. It is an error if no head has one."""
+    """Return the prediction for a clip. It is an error if the main predictor has none for some task."""
     if not heads.probabilities:
         why = "; ".join(f"{name}: {reason}" for name, reason in heads.missing.items())
         return Prediction(file=file, error=f"no head can predict ({why})", reason="missing-modality")
+    main = trained.result.primary
+    causes = dict.fromkeys(why for name, why in heads.missing.items() if branch_of(name) == main)
     return Prediction(
         file=file,
+        error=f"no prediction by {main}: {'; '.join(causes)}" if causes else None,
+        reason="missing-modality" if causes else None,
         duration_s=duration_s,
         note=note,
         note_kinds=tuple(kind for kind, applies in note_kinds.items() if applies),
-        predict_by=trained.result.primary,
+        predict_by=main,
         outputs=heads.probabilities,
         missing=heads.missing,
         tasks=trained.inputs.by_key,

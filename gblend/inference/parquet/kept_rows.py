@@ -4,13 +4,14 @@ from collections import Counter, defaultdict
 from collections.abc import Iterable, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from dataclasses import dataclass
+from functools import partial
 from typing import Any
 
 import pyarrow as pa
 
 from gblend.inference.inputs.clip_keys import Clip
 from gblend.inference.parquet.directory import PredictionDirectory, write_part
-from gblend.inference.parquet.upgrades import upgrade_keys
+from gblend.inference.parquet.upgrades import empty_rows, upgrade_keys
 from gblend.schemas.tables import REASONS
 from gblend.storage.files import REQUESTS_IN_FLIGHT
 
@@ -41,19 +42,22 @@ def match_parts(directory: PredictionDirectory, clips: Sequence[Clip], *, limits
     waiting = defaultdict[str, list[int]](list)
     for position in reversed(range(len(clips))):
         waiting[clips[position].key].append(position)
-    columns = ["row", "file", "clip_id", "start_s", "end_s", "reason"]
+    tables = dict[str, pa.Table]()
+    empty = dict[str, set[int]]()
     with ThreadPoolExecutor(REQUESTS_IN_FLIGHT) as pool:
-        tables = dict(
-            zip(directory.parts, pool.map(lambda n: directory.read(n, columns), directory.parts), strict=True)
-        )
+        for name, read in zip(directory.parts, pool.map(partial(_read_rows, directory), directory.parts), strict=True):
+            tables[name], empty[name] = read
     stored = {name: table.schema.metadata.get(INPUTS_KEY, b"").decode().split() for name, table in tables.items()}
-    keys, parts = upgrade_keys(stored, directory.path, tables, clips), []
+    keys = upgrade_keys(stored, directory.path, tables, clips)
+    parts = []
     for name, table in tables.items():
-        rows, metadata = table.to_pylist(), table.schema.metadata
-        positions, failed, is_current = list[int](), Counter[str](), True
-        for row, key in zip(rows, keys[name], strict=True):
-            same = waiting.get(key)
-            if not same or _may_succeed(row["reason"], clips[same[-1]], same_limits=metadata.get(LIMITS_KEY) == limits):
+        same_limits = table.schema.metadata.get(LIMITS_KEY) == limits
+        positions = list[int]()
+        failed = Counter[str]()
+        is_current = True
+        for row, key in zip(table.to_pylist(), keys[name], strict=True):
+            same = None if row["row"] in empty[name] else waiting.get(key)
+            if not same or _may_succeed(row["reason"], clips[same[-1]], same_limits=same_limits):
                 positions.append(-1)
                 is_current = False
                 continue
@@ -62,6 +66,13 @@ def match_parts(directory: PredictionDirectory, clips: Sequence[Clip], *, limits
             is_current = is_current and _names_of(positions[-1], clips).items() <= row.items()
         parts.append(StoredPart(name=name, positions=positions, failed=failed, is_current=is_current))
     return parts
+
+
+def _read_rows(directory: PredictionDirectory, name: str) -> tuple[pa.Table, set[int]]:
+    """Return a part without its probabilities, which are large, and its `empty_rows`."""
+    table = directory.read(name, ["row", "file", "clip_id", "start_s", "end_s", "label", "reason"])
+    has_all_labels = not table["label"].filter(table["reason"].is_null()).null_count
+    return table, set() if has_all_labels else empty_rows(directory.read(name))
 
 
 def _may_succeed(reason: str | None, clip: Clip, *, same_limits: bool) -> bool:

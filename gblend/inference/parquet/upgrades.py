@@ -46,6 +46,16 @@ def with_current_labels(table: pa.Table, tasks: Mapping[str, Task]) -> pa.Table:
     return table
 
 
+def empty_rows(table: pa.Table) -> set[int]:
+    """Return the ``row`` of each clip of a part that has neither a prediction nor an error.
+
+    Releases up to 0.8.0 wrote such rows for clips that lack a modality of the main predictor.
+    """
+    passed = table.filter(table["error"].is_null())
+    probabilities = [column for column in passed.columns if pa.types.is_list(column.type)]
+    return {row for column in probabilities for row in passed["row"].filter(column.is_null()).to_numpy().tolist()}
+
+
 def upgrade_keys(
     stored: Mapping[str, list[str]], directory: str, tables: Mapping[str, pa.Table], clips: Sequence[Clip]
 ) -> dict[str, list[str]]:
