@@ -157,6 +157,8 @@ def evaluate_files(
     leaks = file_leaks(trained.directory, _identify_clips(manifest, media, job))
     is_known = leaks.is_seen
     notes = [*filter(None, [trained.result.unfinished]), *trained.precision_notes]
+    if damaged := [each.file for each in predictions if "damaged" in each.note_kinds]:
+        notes.append(f"{len(damaged)} clips are damaged, and only their readable part is scored: {shorten(damaged)}")
 
     score = partial(model_scores, config=config, tasks=tasks)
     only_new = {key: replace(each, counted=each.counted & ~is_known) for key, each in unseen.outputs.items()}

@@ -41,6 +41,8 @@ LIMITS = DecodeLimits()
 
 NO_SPEECH = "nobody speaks, so the transcript that is classified is empty"
 COUNTED_NOTES = {
+    "damaged": "the media are damaged, so the prediction is for the part that could be read",
+    "repaired": "decoding has repaired or left out something, which their notes name",
     "no-speech": NO_SPEECH,
     "silent-audio": "the audio is silent",
     "without-audio": "there is no audio to read, so the other modalities predict",
@@ -202,7 +204,9 @@ def describe_prediction(
     decoded = file.media
     assert decoded is not None, "it has windows"
     is_speechless = without_speech(windows.clips[0], model.encoders())
-    of_audio = audio_notes([decoded] if isinstance(decoded, EncodedClip) else decoded.clips, model.trained)
+    clips = [decoded] if isinstance(decoded, EncodedClip) else decoded.clips
+    of_decoding = {note.kind for clip in clips for note in clip.notes}
+    of_audio = audio_notes(clips, model.trained)
     needed = needed_modality_note(windows.clips, model.trained)
     notes = [decoded.note, file.text_note, *of_audio.values(), needed, windows.note, NO_SPEECH if is_speechless else ""]
     prediction = prediction_of(
@@ -215,6 +219,8 @@ def describe_prediction(
             "no-speech": is_speechless,
             **dict.fromkeys(of_audio, True),
             "needs-modality": bool(needed),
+            "damaged": not of_decoding.isdisjoint({"breaks-off", "damaged-packets"}),
+            "repaired": "other" in of_decoding,
         },
         duration_s=decoded.presence["duration_s"] if isinstance(decoded, EncodedClip) else decoded.cut.duration_s,
     )

@@ -47,7 +47,21 @@ def prediction_rows(predictions: Sequence[Prediction]) -> list[list[Any]]:
             best = next(iter(dict(predicted_class(prediction, key))), "")
             row += [best, *(probabilities.get(name, "") for name in task.classes)]
         rows.append([*row, prediction.error or ""])
+    if needs_note_column(predictions):
+        title = "note"
+        while title in titles:  # A class keeps its column.
+            title += "_"
+        for row, note in zip(rows, [title, *(each.note for each in predictions)], strict=True):
+            row.append(note)
     return rows
+
+
+def needs_note_column(predictions: Sequence[Prediction]) -> bool:
+    """Whether some file is damaged or was repaired.
+
+    Tables of intact files have no such column, because programs may take all but the last one for the classes.
+    """
+    return any(kind in ("damaged", "repaired") for each in predictions for kind in each.note_kinds)
 
 
 def clip_columns(predictions: Sequence[Prediction]) -> dict[str, pa.DataType]:

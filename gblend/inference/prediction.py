@@ -15,7 +15,7 @@ from gblend.schemas.heads import branch_of, head_name, task_key_of
 LONG_CLIP = "longer than the training clips"
 """Start of the note on a clip that was cut into windows."""
 
-NoteKind = Literal["long-clip", "no-speech", "silent-audio", "without-audio", "needs-modality"]
+NoteKind = Literal["long-clip", "no-speech", "silent-audio", "without-audio", "needs-modality", "damaged", "repaired"]
 
 
 THRESHOLD = 0.5
@@ -44,7 +44,8 @@ class Prediction:
     """What was left out or repaired in decoding, and how a long file was cut."""
     note_kinds: tuple[NoteKind, ...] = ()
     """What `note` reports, for programs: the clip is longer than the training clips, nobody speaks in it, the audio of
-    a video is silent, a video is predicted without audio, or the clip lacks a modality that the fused head needs."""
+    a video is silent, a video is predicted without audio, the clip lacks a modality that the fused head needs, the file
+    is truncated or has undecodable packets, or decoding has repaired or left out something else, such as a gap."""
     predict_by: str = ""
     """The head or predictor whose prediction counts."""
     outputs: Mapping[str, np.ndarray] = field(default_factory=dict)
