@@ -3,6 +3,7 @@
 import logging
 from collections.abc import Iterator
 from contextlib import nullcontext
+from functools import partial
 
 import torch
 
@@ -14,6 +15,7 @@ from gblend.inference.batch_prediction import predict_on_gpu
 from gblend.inference.clip_prediction import required_modalities
 from gblend.inference.feature_prediction import predict_features
 from gblend.inference.file_prediction import predict_files, with_progress
+from gblend.inference.file_reading import predict_by_download
 from gblend.inference.loaded_model import LoadedModel
 from gblend.inference.parquet.directory import PredictionDirectory, reasons_text
 from gblend.inference.parquet.writer import PartWriter, write_in_order, write_parts
@@ -34,10 +36,12 @@ def predict_inputs(inputs: Inputs, model: LoadedModel, job: DecodeJob, views: Vi
     _check_crops(inputs, model, views)
     if inputs.sources is None:
         predictions = predict_features(inputs.features, model)
-    elif model.device == "cuda" and inputs.total not in (None, 1):
-        predictions = predict_on_gpu(inputs.sources, model, job, views=views)
+    elif inputs.total is None:
+        predictions = predict_files(inputs.sources, model, job, views=views, looks_ahead=False)
     else:
-        predictions = predict_files(inputs.sources, model, job, views=views, looks_ahead=inputs.total is not None)
+        uses_batches = model.device == "cuda" and inputs.total != 1
+        predict = predict_on_gpu if uses_batches else partial(predict_files, looks_ahead=True)
+        predictions = predict_by_download([*inputs.sources], partial(predict, model=model, job=job, views=views))
     return with_progress(predictions, model.trained.model.modalities, inputs.total)
 
 

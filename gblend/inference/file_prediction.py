@@ -2,7 +2,7 @@
 
 import logging
 from collections import Counter
-from collections.abc import Iterable, Iterator, Sequence
+from collections.abc import Generator, Iterable, Iterator, Sequence
 from dataclasses import replace
 
 import numpy as np
@@ -71,7 +71,7 @@ def predict_files(
     views: Views,
     looks_ahead: bool,
     catches: bool = False,
-) -> Iterator[Prediction]:
+) -> Generator[Prediction, None, None]:
     """Yield the prediction for every source. Each is computed alone, so it does not depend on the others.
 
     With ``looks_ahead``, the next file is decoded meanwhile. Without it, as for standard input, no file waits for the

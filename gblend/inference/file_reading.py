@@ -1,10 +1,10 @@
 """Read the files to predict, ahead of the model: media with `FileDecoder`, tensors, and the texts beside them."""
 
 import math
-from collections import deque
-from collections.abc import Generator, Iterable, Iterator, Sequence
+from collections import defaultdict, deque
+from collections.abc import Callable, Generator, Iterable, Iterator, Sequence
 from concurrent.futures import Future, ThreadPoolExecutor
-from contextlib import ExitStack
+from contextlib import ExitStack, closing
 from dataclasses import dataclass, replace
 from itertools import groupby
 
@@ -12,6 +12,7 @@ from gblend.inference.clip_windows import DecodedWindows
 from gblend.inference.feature_prediction import FeatureClip
 from gblend.inference.file_decoding import DecodedFile, FileDecoder
 from gblend.inference.inputs.sources import Source
+from gblend.inference.prediction import Prediction
 from gblend.pipelines.annotations.files import UNSEEKABLE_EXTENSIONS
 from gblend.pipelines.annotations.text_beside import read_text_beside
 from gblend.pipelines.decoding.clip_types import ClipFailure, DecodeLimits, EncodedClip
@@ -44,9 +45,30 @@ class DecodedSource:
 
 
 def by_file(sources: Iterable[Source]) -> Iterator[list[Source]]:
-    """Group consecutive segments of a file, so that it is read once. Any other source is a group of its own."""
-    groups = groupby(sources, key=lambda each: (each.entry, each.audio) if each.is_segment else object())
+    """Group consecutive clips with the same `Source.shared_file`, so that it is read once."""
+    groups = groupby(sources, key=lambda each: each.shared_file or object())
     return ([*clips] for _, clips in groups)
+
+
+def predict_by_download(
+    sources: Sequence[Source], predict: Callable[[list[Source]], Generator[Prediction, None, None]]
+) -> Generator[Prediction, None, None]:
+    """Let ``predict`` take all clips of a remote file in a row, and yield the predictions in the order of ``sources``.
+
+    Predictions then wait in memory for their turn. Downloads that waited for later rows could fill the disk.
+    """
+    rows_by_file = defaultdict[object, list[int]](list)
+    for row, source in enumerate(sources):
+        rows_by_file[source.shared_file if source.is_remote else row].append(row)
+    order = [row for rows in rows_by_file.values() for row in rows]
+    waiting = dict[int, Prediction]()
+    next_row = 0
+    with closing(predict([sources[row] for row in order])) as predictions:
+        for row, prediction in zip(order, predictions, strict=True):
+            waiting[row] = prediction
+            while next_row in waiting:
+                yield waiting.pop(next_row)
+                next_row += 1
 
 
 def read_file(sources: Sequence[Source], reader: FileDecoder, decoder: DecoderClient) -> Iterator[DecodedSource]:
@@ -106,7 +128,7 @@ def read_one_by_one(
                 yield from read_ahead(_read_segments(clips, reader, decoders))
             else:
                 waiting.append(pool.submit(_read_all, clips, reader, decoders))
-                is_ahead = looks_ahead and (not only_remote or "://" in clips[0].entry.root.url)
+                is_ahead = looks_ahead and (not only_remote or clips[0].is_remote)
                 yield from finished(leaving=1 if is_ahead else 0)
         yield from finished(leaving=0)
 

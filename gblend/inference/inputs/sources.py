@@ -98,6 +98,16 @@ class Source:
         """Whether the clip is a part of a media file."""
         return (self.start_s is not None or self.end_s is not None) and not self.is_tensors
 
+    @property
+    def is_remote(self) -> bool:
+        """Whether the file is given by a URL."""
+        return "://" in self.entry.root.url
+
+    @property
+    def shared_file(self) -> tuple[MediaEntry, AudioFile | None] | None:
+        """A key that is equal for clips that can share a pass or a download. None for a whole local file."""
+        return (self.entry, self.audio) if self.is_segment or self.is_remote else None
+
     def files(self, *, with_text: bool) -> list[MediaEntry]:
         """Return the entries of the file, of its audio file, and of its possible sidecar text files."""
         files = [self.entry]

@@ -38,7 +38,7 @@ def plan_tasks(parts: Sequence[Mapping[int, Source]]) -> Iterator[list[int]]:
 
 
 def _file_of(row: int, source: Source) -> object:
-    return (source.entry, source.audio) if source.is_segment else row
+    return source.shared_file or row
 
 
 def _divide_file(segments: Mapping[int, Source]) -> list[list[int]]:

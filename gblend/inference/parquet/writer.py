@@ -12,6 +12,7 @@ from collections.abc import Generator, Iterable, Iterator, Sequence
 from concurrent.futures import Future, ThreadPoolExecutor
 from contextlib import closing
 from dataclasses import asdict, dataclass, replace
+from functools import partial
 from hashlib import sha256
 from itertools import islice
 from typing import Any, Literal
@@ -24,6 +25,7 @@ from gblend.data.choose_window import Views
 from gblend.errors import GblendError, JobError
 from gblend.inference.batch_prediction import predict_on_gpu
 from gblend.inference.file_prediction import predict_files
+from gblend.inference.file_reading import predict_by_download
 from gblend.inference.formats import prediction_table
 from gblend.inference.inputs.clip_keys import Clip, identify_clips, local_digests
 from gblend.inference.inputs.sources import UNNAMED, Source
@@ -74,13 +76,14 @@ class PartWriter:
 
     def predict(self, parts: Sequence[Part]) -> Generator[Prediction, None, None]:
         """Yield the predictions of all clips of some parts. A GPU does not wait at the end of a part."""
+        options = {"model": self.model, "job": self.job, "views": self.views, "catches": True}
         if self.model.device == "cuda":
-            sources = (clip.source for part in parts for clip in part.clips)
-            yield from predict_on_gpu(sources, self.model, self.job, views=self.views, catches=True)
+            sources = [clip.source for part in parts for clip in part.clips]
+            yield from predict_by_download(sources, partial(predict_on_gpu, **options))
             return
         for part in parts:
-            of_part = [clip.source for clip in part.clips]
-            yield from predict_files(of_part, self.model, self.job, views=self.views, looks_ahead=True, catches=True)
+            sources = [clip.source for clip in part.clips]
+            yield from predict_by_download(sources, partial(predict_files, looks_ahead=True, **options))
 
     def table(self, part: Part, predictions: Sequence[Prediction]) -> pa.Table:
         """Return the rows of a part."""
