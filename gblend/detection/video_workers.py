@@ -20,6 +20,7 @@ from gblend.detection.curves import Curves, predict_curves, with_window_rate
 from gblend.detection.event_files import clock
 from gblend.detection.timeline_page import Timeline
 from gblend.errors import GblendError, JobError
+from gblend.inference.actor_warnings import log_warnings, with_warnings
 from gblend.inference.file_prediction import require_working
 from gblend.inference.inputs.clip_keys import identify_clips, local_digests
 from gblend.inference.inputs.sources import EMPTY_FOLDER, Source
@@ -173,9 +174,10 @@ def _predict_on_cluster(
         accelerator_type=predictor.accelerator_type,
         expectations=expect_prediction(predictor.model.trained, first),
     )
-    waiting, following = dict[int, VideoPrediction](), 0
+    waiting = dict[int, VideoPrediction]()
+    following = 0
     with closing(results):
-        for done, row in enumerate(results, start=1):
+        for done, row in enumerate(log_warnings(results), start=1):
             if row["error"]:
                 raise JobError(row["error"])
             waiting[row["at"]] = pickle.loads(row["prediction"])
@@ -194,6 +196,9 @@ class PredictVideo:
 
     def __call__(self, row: dict[str, Any]) -> dict[str, Any]:
         """Predict one video."""
+        return with_warnings(self._predict_row, row)
+
+    def _predict_row(self, row: dict[str, Any]) -> dict[str, Any]:
         from gblend.pipelines.ray_rows import require_same_media
 
         source, media = pickle.loads(row["source"])

@@ -5,6 +5,7 @@ loaded_model.py       the model, its encoders and its decoders, which threads sh
 file_reading.py       reads files ahead of the model; file_decoding.py decodes as much of one as the model reads
 file_prediction.py    one file: clip_windows.py embeds it, and clip_prediction.py applies the heads
 batch_prediction.py   many files on a GPU, in batches that span them; batch_runner.py has the loaders and the thread
+actor_warnings.py     brings the warnings of a cluster's actors to the driver
 muted_audio.py        what becomes of a video whose audio is silent
 video_parts.py        decodes a long video part by part, in one pass, and cuts windows from it
 feature_prediction.py predictions for arrays and tables of features

@@ -1,5 +1,6 @@
 """What stays in memory between the predictions of a run: its model, its encoders and its child processes."""
 
+import logging
 import math
 import threading
 from concurrent.futures import ThreadPoolExecutor
@@ -15,7 +16,10 @@ from gblend.inference.computing import computing
 from gblend.pipelines.decoding.decoder_pool import DecoderPool
 from gblend.process.machine_limits import count_cores
 from gblend.runs.trained_network import TrainedNetwork
+from gblend.training.mixed_precision import slow_bf16_warning
 from gblend.workers.gpu_choice import MAX_LOADERS
+
+logger = logging.getLogger(__name__)
 
 MAX_DECODERS = 4
 """Decoder processes of a model on a CPU, if the machine has so many cores, and of one whose decoders compute flow on
@@ -53,7 +57,11 @@ class LoadedModel:
         """Return the model after moving it to its device."""
         if not self._is_on_device:
             with computing():
-                self.trained.to(torch.device(self.device))
+                device = torch.device(self.device)
+                self.trained.to(device)
+                is_bf16_on_gpu = self.device == "cuda" and self.trained.precision == "bf16"
+                if is_bf16_on_gpu and (warning := slow_bf16_warning(device)):
+                    logger.warning(f"warning: {warning}")
                 self._is_on_device = True
         return self.trained
 

@@ -64,7 +64,7 @@ def bf16_autocast(device: torch.device) -> Iterator[None]:
 @cache
 def slow_bf16_warning(device: torch.device) -> str | None:
     """Return a warning if the device has no fast bfloat16. A CPU is measured, which takes a fraction of a second."""
-    hook = "--precision fp32 trains faster"
+    hook = "--precision fp32 is faster"
     if device.type == "cuda":
         is_native = torch.cuda.is_bf16_supported(including_emulation=False)
         return None if is_native else f"{torch.cuda.get_device_name(device)} only emulates bf16; {hook}"

@@ -28,6 +28,8 @@ def simulate_gpu(patch: pytest.MonkeyPatch) -> None:
     if not torch.cuda.is_available():
         load_encoders = loaded_model.load_encoders
         patch.setattr(torch.cuda, "is_available", lambda: True)
+        patch.setattr(torch.cuda, "is_bf16_supported", lambda including_emulation=True: including_emulation)
+        patch.setattr(torch.cuda, "get_device_name", lambda device=None: "Tesla T4")
         patch.setattr(TrainedNetwork, "to", lambda self, device: None)
         patch.setattr(
             loaded_model, "load_encoders", lambda run, device, **more: load_encoders(run, device="cpu", **more)

@@ -28,6 +28,7 @@ from ray.data import TaskPoolStrategy
 
 from gblend.data.choose_window import Views
 from gblend.errors import GblendError, JobError
+from gblend.inference.actor_warnings import log_warnings
 from gblend.inference.batch_prediction import predict_in_batches
 from gblend.inference.file_decoding import FileDecoder
 from gblend.inference.file_reading import by_file, read_file
@@ -61,8 +62,6 @@ from gblend.workers.gpu_choice import MAX_LOADERS
 from gblend.workers.placement import Resources
 from gblend.workers.resources import this_node
 from gblend.workers.task_expectations import expect_prediction
-
-logger = logging.getLogger(__name__)
 
 Row = dict[str, Any]
 
@@ -155,14 +154,10 @@ def decoding_nodes() -> dict[str, str]:
 
 def _take_tables(results: Iterable[Row], turns: Any) -> Iterator[pa.Table]:
     """Yield the rows of each block, log its warnings, and let a task begin for each one that has ended."""
-    warned, finished = set[str](), 0
-    for result in results:
+    finished = 0
+    for result in log_warnings(results):
         if result["error"]:
             raise JobError(f"clips could not be predicted: {result['error']}")
-        for line in result["warnings"].splitlines():
-            if line not in warned:
-                warned.add(line)
-                logger.warning(line)
         if result["ends_task"]:
             finished += 1
             turns.set_finished.remote(finished)

@@ -23,6 +23,7 @@ import pyarrow as pa
 
 from gblend.data.choose_window import Views
 from gblend.errors import GblendError, JobError
+from gblend.inference.actor_warnings import log_warnings, with_warnings
 from gblend.inference.batch_prediction import predict_on_gpu
 from gblend.inference.file_prediction import predict_files
 from gblend.inference.file_reading import predict_by_download
@@ -266,7 +267,7 @@ def _write_in_actors(
         rows, PredictPart, arguments, device=device, accelerator_type=accelerator_type, expectations=expected
     )
     with closing(results):
-        for row in results:
+        for row in log_warnings(results):
             if row["error"]:
                 raise JobError(f"{parts[row['at']].name} could not be predicted: {row['error']}")
             yield parts[row["at"]], Counter(json.loads(row["reasons"]))
@@ -281,10 +282,15 @@ class PredictPart:
 
     def __call__(self, row: dict[str, Any]) -> dict[str, Any]:
         """Write one part, and return the numbers of its failed clips, or an error."""
+        return with_warnings(self._write, row)
+
+    def _write(self, row: dict[str, Any]) -> dict[str, Any]:
         from gblend.pipelines.ray_rows import attempt_row, require_same_media
         from gblend.process.node_check import node_name
 
-        reasons, problem, part = Counter[str](), "", pickle.loads(row["part"])
+        reasons = Counter[str]()
+        problem = ""
+        part = pickle.loads(row["part"])
         try:
             require_same_media(self.attempts, media := local_digests(part.clips))
             with attempt_row(self.attempts, str(row["at"]), claim=self.claim):

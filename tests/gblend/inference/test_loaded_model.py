@@ -1,6 +1,7 @@
 """A `Run` in a service: it loads once, takes uploads, is shared by threads, and leaves nothing behind."""
 
 import gc
+import inspect
 import io
 import pickle
 import shutil
@@ -12,14 +13,17 @@ from contextlib import suppress
 import numpy as np
 import psutil
 import pytest
+import torch
 from PIL import Image
 
 import gblend as gb
 from gblend.inference.loaded_model import MAX_DECODERS
 from gblend.jobs.cli import main
+from gblend.training.mixed_precision import slow_bf16_warning
 from tests.support.image_models import write_dinov2
 from tests.support.media import steady, write_media
 from tests.support.paths import ROOT
+from tests.support.simulated_gpu import simulate_gpu
 from tests.support.small_classifiers import BLUE, RED, Colours, image, photo_model
 
 pytestmark = pytest.mark.real_decoders
@@ -174,3 +178,20 @@ def test_a_relative_folder_follows_the_working_directory(photos, tmp_path, monke
     for colour in ("red", "blue"):
         monkeypatch.chdir(shutil.copytree(photos / "media" / colour, tmp_path / colour / "clips").parent)
         assert {each.label for each in run.predict("clips")} == {colour}
+
+
+@pytest.mark.parametrize(
+    ("precision", "is_native", "count"), [("bf16", False, 1), ("bf16", True, 0), ("fp32", False, 0)]
+)
+def test_a_gpu_without_native_bf16_is_named_once(photos, monkeypatch, lines, precision, is_native, count):
+    simulate_gpu(monkeypatch)
+    monkeypatch.setattr(
+        torch.cuda, "is_bf16_supported", lambda including_emulation=True: including_emulation or is_native
+    )
+    monkeypatch.setattr(
+        "gblend.inference.loaded_model.slow_bf16_warning", inspect.unwrap(slow_bf16_warning)
+    )  # No cache.
+    with gb.load_run(photos / "run") as run:
+        for _ in range(2):
+            run.predict(photos / "media/red/0.png", device="cuda", precision=precision)
+    assert sum("only emulates bf16" in line for line in lines) == count
