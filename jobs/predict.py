@@ -24,6 +24,7 @@ from gblend.process.machine_limits import is_on_cluster
 from gblend.schemas.checks import require
 from gblend.storage.outputs import require_writable_file
 from gblend.storage.paths import absolute, require_suffix
+from gblend.storage.patterns import expand_pattern
 
 LIMITS = DecodeLimits()
 
@@ -63,9 +64,9 @@ def predict(
     be predicted.
 
     Args:
-        files: Video files or folders, as paths or fsspec URLs. - reads paths from standard input, one per line.
-            Or one table: a manifest, a list of clips (path, and perhaps start, end and id), or the features of a run on
-            features.
+        files: Video files or folders, as paths, fsspec URLs or patterns. - reads paths from standard input, one per
+            line. Or tables: a manifest, lists of clips (path, and perhaps start, end and id), or the features of a run
+            on features.
         run: Run directory, written by `gblend train`, or the directory of a search. Default: the first of FILES.
         videos: Root directory of the paths in a table. Default: the folder of the table.
         data: Dataset of the run. Only old runs need it, and unfinished ones whose dataset has moved.
@@ -101,11 +102,12 @@ def predict(
     """
     # Not at the top, so that `--help` responds at once.
     from gblend.detection.event_writer import EventWriter, event_format
-    from gblend.inference.inputs.sources import find_sources, is_folder, require_used_rate
+    from gblend.inference.inputs.sources import find_sources, require_used_rate
     from gblend.jobs.predict_output import print_events, print_predictions
 
     if not run and files:
-        run, files = files[0], files[1:]
+        run = files[0]
+        files = files[1:]
     if not run or not files:
         raise InputError("name a run and at least one file: gblend predict --run RUN FILE...")
     require(top >= 1, "top", "at least 1", top)
@@ -141,7 +143,7 @@ def predict(
             predictions = model.iter_predictions(given, **options)
             if is_on_cluster():  # Elsewhere there is no other engine, and programs read both outputs of this job.
                 log_engine("predict", "this process; Ray Data needs an --out that ends with .parquet")
-            is_single = len(files) == 1 and files[0] != "-" and not is_clip_table(files[0]) and not is_folder(files[0])
+            is_single = len(files) == 1 and _is_one_clip(files[0])
             return print_predictions(
                 predictions, top=top, out=out and absolute(out), format=format, is_single=is_single
             )
@@ -167,6 +169,12 @@ def predict(
 def _with_standard_input(files: tuple[str, ...]) -> Iterator[str]:
     for name in files:
         yield from (line for line in map(str.rstrip, sys.stdin) if line not in ("", "-")) if name == "-" else [name]
+
+
+def _is_one_clip(name: str) -> bool:
+    from gblend.inference.inputs.sources import is_folder  # Not at the top, so that `--help` responds at once.
+
+    return name != "-" and not is_clip_table(name) and not is_folder(name) and expand_pattern(name) == [name]
 
 
 def _is_parquet(out: str) -> bool:

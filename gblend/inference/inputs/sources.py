@@ -1,4 +1,4 @@
-"""The media files that a user gives: by path, in folders, as bytes or as open files."""
+"""The media files that a user gives: by path or pattern, in folders, as bytes or as open files."""
 
 import inspect
 import io
@@ -41,6 +41,7 @@ from gblend.pipelines.media.names import is_frame_folder, split_source, without_
 from gblend.pipelines.media.root import MediaEntry, MediaRoot
 from gblend.pipelines.settings import TENSOR_EXTENSIONS
 from gblend.storage.files import is_directory, list_directory, one_line_no_space
+from gblend.storage.patterns import expand_pattern, has_wildcards
 from gblend.storage.scratch import process_scratch
 from gblend.storage.store_errors import is_refused
 from gblend.storage.urls import WEB, check_url, hide_signature, whole_link
@@ -155,6 +156,8 @@ class Source:
     def error_text(self, failure: ClipFailure) -> str:
         """Explain why the file cannot be predicted."""
         is_missing = failure.reason == "missing-file" and self.entry.uri
+        if is_missing and self.clip_id is None and has_wildcards(self.name):
+            return f"there is no file {self.name}, and none matches it as a pattern"
         return f"there is no file {self.name}" if is_missing else failure.message
 
 
@@ -165,13 +168,22 @@ def sources_below(media: MediaRoot, uris: list[str], files: pa.Array) -> Iterato
         yield Source(name=uri, entry=media.entry(uri), audio=audio.get(uri))
 
 
+def expand_patterns(files: Iterable[Any]) -> Iterator[Any]:
+    """Yield the inputs, with the matches of each pattern in its place."""
+    for file in files:
+        if isinstance(file, str | os.PathLike) and not _has_contents(file):
+            yield from expand_pattern(os.fsdecode(file))
+        else:
+            yield file
+
+
 def sources_of(files: Iterable[Any], media: MediaRoot, *, tensors: bool = False) -> Iterator[Source]:
     """Yield a source for each file, a folder's files ordered by path.
 
     The rules of ``media`` apply to each. ``tensors``: folders may hold feature files.
     """
     audio_in_store = cache(_audio_in_store)
-    for file in files:
+    for file in expand_patterns(files):
         if isinstance(file, Source):
             yield file
             continue

@@ -1,0 +1,67 @@
+"""Expand wildcards that no shell has expanded, as in URLs and in submitted jobs."""
+
+import glob
+import logging
+import os
+from pathlib import PurePosixPath
+from typing import Any
+
+from gblend.errors import InputError, StoreError
+from gblend.storage.files import Store, exists
+from gblend.storage.store_errors import is_refused
+from gblend.storage.urls import WEB, check_url, whole_link
+
+logger = logging.getLogger(__name__)
+
+
+def has_wildcards(path: str) -> bool:
+    """Whether a path may be a pattern. Hosts, links with a query and chained URLs are none.
+
+    >>> [has_wildcards(path) for path in ("v/[ab].mp4", "s3://b/?.mp4", "http://[::1]/a.mp4", "http://host/get?a=*")]
+    [True, True, False, False]
+    """
+    if "://" not in path:
+        return glob.has_magic(path)
+    if "::" in path or (path.startswith(WEB) and "?" in whole_link(path)):
+        return False
+    return glob.has_magic(path.partition("://")[2].partition("/")[2])
+
+
+def expand_pattern(path: str) -> list[str]:
+    """Return the sorted paths that fsspec finds for a pattern, or the path itself if it exists or nothing matches.
+
+    As in a shell, hidden files match only a pattern that names them.
+    """
+    if not has_wildcards(path):
+        return [path]
+    check_url(path)
+    try:
+        return [path] if _exists(path) else _matches(path) or [path]
+    except StoreError as error:
+        if not is_refused(error):  # Otherwise, it may be one file of many, which then fails alone.
+            raise
+        logger.warning(f"note: {path} is not expanded as a pattern: {error}")
+        return [path]
+
+
+def _exists(path: str) -> bool:
+    return exists(path) if "://" in path else os.path.lexists(path)
+
+
+def _matches(path: str) -> list[str]:
+    folder = path
+    while has_wildcards(folder) and not _exists(folder):  # A folder may be called "videos [2020]".
+        folder = folder[: folder.rstrip("/").rfind("/") + 1]
+    pattern = path.removeprefix(folder)
+    if any("**" in part and part != "**" for part in pattern.split("/")):
+        raise InputError(f"the pattern {path} has ** within a name; write it as a folder, as in **/*.mp4")
+    store = Store(folder or ".")
+
+    def find(fs: Any, root: str) -> list[str]:
+        return fs.glob(f"{glob.escape(root.rstrip('/'))}/{pattern}")
+
+    names = [match.lstrip("/").removeprefix(store.root.strip("/")).lstrip("/") for match in store.request("", find)]
+    names = [name for name in names if name and ("/." in f"/{pattern}" or "/." not in f"/{name}")]
+    # ** finds folders and also their files, which must not count twice.
+    parents = {str(parent) for name in names for parent in PurePosixPath(name).parents}
+    return [folder + name for name in sorted(names) if name.rstrip("/") not in parents]
