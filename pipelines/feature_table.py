@@ -27,8 +27,10 @@ from gblend.pipelines.decoding.errors import DecodeError, MissingFileError, TooL
 from gblend.pipelines.tensor_files import PART_BYTES, CheckedClips, TensorColumn, modality_name, other_form_text
 from gblend.schemas.tables import pc
 from gblend.schemas.tensor import TensorForm
-from gblend.storage.files import one_line_no_space, with_retries
+from gblend.storage.files import Store, one_line_no_space, with_retries
+from gblend.storage.patterns import expand_pattern
 from gblend.storage.scratch import process_scratch
+from gblend.storage.table_parts import parquet_parts
 
 NUMBER = r"^[+-]?(\d+\.?\d*|\.\d+)([eE][+-]?\d+)?$"
 """Matches a number in a text file."""
@@ -122,8 +124,14 @@ def _parse_numbers(cells: Any) -> Any:
 
 
 def open_features(path: str, limits: DecodeLimits) -> "FeatureTable":
-    """Return a table of features. It stays open in this process until the file changes."""
-    return _open_version(path, limits, with_retries(path, lambda fs, file: fs.ukey(file)))
+    """Return a table of features. It stays open in this process until one of its files changes."""
+    return _open_version(path, limits, repr([(match, _version(match)) for match in expand_pattern(path)]))
+
+
+def _version(path: str) -> object:
+    if parquet_parts(path):  # A listing, because every shard asks, and there may be thousands of parts.
+        return Store(path).find_details()
+    return with_retries(path, lambda fs, file: fs.ukey(file))
 
 
 @lru_cache(maxsize=1)

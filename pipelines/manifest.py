@@ -3,7 +3,7 @@
 import dataclasses
 import json
 import os
-from collections.abc import Mapping
+from collections.abc import Mapping, Sequence
 from contextlib import suppress
 from dataclasses import dataclass
 from typing import Any
@@ -32,6 +32,7 @@ from gblend.schemas.tables import (
 from gblend.schemas.task import Task, decode_tasks
 from gblend.storage.files import Store, exists, is_directory
 from gblend.storage.open_file import open_file
+from gblend.storage.table_parts import TablePart, table_parts
 
 __getattr__ = old_names(__name__)
 
@@ -103,18 +104,38 @@ def read_manifest(path: str, *, videos: str = "") -> CheckedManifest:
 
     ``videos`` is the video root. If it is a table of features, the paths are only names of its clips.
     """
+    parts = table_parts(path)
+    table = _read_file(path) if parts == [TablePart(path=path)] else _read_parts(path, parts)
+    return check_manifest(table, what=path, are_paths=not is_table(videos))
+
+
+def _read_parts(path: str, parts: Sequence[TablePart]) -> pa.Table:
+    # Only here, because the workers that import this file need no reader of annotations.
+    from gblend.pipelines.annotations.table_files import open_table
+
+    with open_table(path) as table:
+        tasks = decode_tasks(table.schema.metadata, what=path)
+        for part in parts:
+            with open_table(part.path) as file:
+                if decode_tasks(file.schema.metadata, what=part.path) != tasks:  # Labels are indices of classes.
+                    raise InputError(
+                        f"{part.path} has other classes than {parts[0].path}; make one manifest of all annotations"
+                    )
+        return table.read_all(table.schema.names).replace_schema_metadata(table.schema.metadata)
+
+
+def _read_file(path: str) -> pa.Table:
     try:
         with open_file(path) as file:
             parquet = pq.ParquetFile(file)
             # Column by column, because joining the chunks of all columns at once would need twice the memory.
             names = dict.fromkeys(parquet.schema_arrow.names)
             columns = [parquet.read(columns=[name])[name].combine_chunks() for name in names]
-            table = pa.table(columns, schema=parquet.schema_arrow)
+            return pa.table(columns, schema=parquet.schema_arrow)
     except FileNotFoundError:
         raise FileNotFoundError(f"there is no manifest at {path}; make one with `gblend manifest`") from None
     except pa.ArrowInvalid as error:
         raise InputError(f"{path} is not a Parquet file ({error}); make one with `gblend manifest`") from None
-    return check_manifest(table, what=path, are_paths=not is_table(videos))
 
 
 def check_manifest(table: pa.Table, *, what: str, are_paths: bool = True) -> CheckedManifest:

@@ -38,6 +38,8 @@ from gblend.schemas.run import AUTO_DATA
 from gblend.storage.dataset_files import find_dataset_info, read_dataset_info, read_ledger
 from gblend.storage.files import exists, is_directory
 from gblend.storage.paths import absolute, path_text
+from gblend.storage.patterns import expand_pattern
+from gblend.storage.table_parts import parquet_parts
 
 logger = logging.getLogger(__name__)
 
@@ -68,9 +70,9 @@ def read_source(
     flags = ["--out", file or MANIFEST_FILE, *media.flags()]
     options: dict[str, Any] = {"out": file, "val": val, "test": FRACTION}
     options |= {"follow_links": media.follow_links, "frame_rate": media.frame_rate_hz}
-    if path is not None and not exists(absolute(path)):
+    if path is not None and not exists(expand_pattern(absolute(path))[0]):
         raise InputError(f"{path} does not exist; give a folder with a folder for each class, or a table of clips")
-    if path is not None and is_directory(absolute(path)):
+    if path is not None and is_directory(absolute(path)) and not parquet_parts(absolute(path)):
         if media.url:
             raise InputError(f"--videos is for a table, and {path} is a folder; leave it out")
         words = ["manifest", "folder", "--videos", path, *flags, *(["--groups", groups] if groups else [])]

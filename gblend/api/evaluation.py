@@ -32,6 +32,7 @@ from gblend.storage.documents import to_json, write_json
 from gblend.storage.files import Store
 from gblend.storage.outputs import choose_output, require_writable_file
 from gblend.storage.paths import absolute
+from gblend.storage.patterns import expand_pattern
 from gblend.training.mixed_precision import Precision
 from gblend.workers.evaluate_run import EvaluationTask, evaluate_split
 
@@ -88,7 +89,7 @@ def are_labelled_files(data: Any) -> bool:
     """
     if not isinstance(data, str | os.PathLike) or not os.fspath(data):
         return data is not None and not isinstance(data, str)
-    store = Store(absolute(data))
+    store = Store(expand_pattern(absolute(data))[0])
     if store.is_web:  # Its directories look like files.
         return is_clip_table(store.url.partition("?")[0])
     if store.info(DATASET_FILE) is not None or (info := store.info()) is None:

@@ -85,11 +85,13 @@ class Manifest(Tabular):
 
         Args:
             table: A pandas DataFrame, a list of records, an Arrow table, or a file: CSV, JSON lines, Parquet or Arrow.
+                A directory of Parquet files, a pattern and a list of files are read as one table.
             videos: Root directory of the media files, or a table of features.
             out: Parquet file to write.
             options: Other flags of ``gblend manifest csv``, such as ``task`` and ``bad_rows``.
         """
-        if isinstance(table, str | os.PathLike):
+        files = table if isinstance(table, list | tuple) else [table]
+        if files and all(isinstance(file, str | os.PathLike) for file in files):
             return cls.from_dataset("csv", videos, out=out, annotations=table, **options)
         with tempfile.TemporaryDirectory(prefix="gblend-") as directory:
             file = Path(directory, "table.parquet")

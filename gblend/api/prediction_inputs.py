@@ -1,9 +1,9 @@
 """The inputs of `Run.predict`: media files, a list of clips, or features."""
 
 import os
-from collections.abc import Iterable, Iterator, Mapping
+from collections.abc import Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass
-from itertools import islice
+from itertools import groupby, islice
 from typing import Any
 
 import pyarrow as pa
@@ -19,10 +19,11 @@ from gblend.inference.feature_prediction import (
     modalities_in,
     open_table_in_memory,
 )
-from gblend.inference.inputs.clip_tables import find_column, sources_of_table
-from gblend.inference.inputs.sources import Source, find_sources, require_used_rate
+from gblend.inference.inputs.clip_tables import clips_of_manifest, find_column, read_clips, sources_of_table
+from gblend.inference.inputs.sources import Source, expand_patterns, find_sources, is_folder, require_used_rate
+from gblend.pipelines.annotations.table import Annotations
 from gblend.pipelines.annotations.table_files import open_table
-from gblend.pipelines.annotations.user_table import Cells, read_cells, unlabelled_cells
+from gblend.pipelines.annotations.user_table import read_tables, unlabelled_cells
 from gblend.pipelines.decoding.clip_types import DecodeLimits
 from gblend.pipelines.feature_table import FeatureTable
 from gblend.pipelines.media.names import is_table
@@ -32,6 +33,7 @@ from gblend.runs.trained_network import TrainedNetwork
 from gblend.schemas import TensorSpec
 from gblend.storage.files import is_directory
 from gblend.storage.paths import PathLike, absolute, path_text
+from gblend.storage.table_parts import parquet_parts
 
 
 @dataclass(frozen=True, kw_only=True, slots=True)
@@ -52,19 +54,24 @@ def media_root(videos: PathLike | None, *, follow_links: bool, frame_rate: float
 
 def open_inputs(given: Any, trained: TrainedNetwork, media: MediaRoot, *, limits: DecodeLimits) -> Inputs:
     """Return the clips of any form that `Run.iter_predictions` takes. ``media`` has a URL if the user gave a root."""
-    if isinstance(given, list | tuple) and len(given) == 1 and _is_table_file(given[0]):
-        (given,) = given
-    is_records = isinstance(given, list | tuple) and bool(given) and all(isinstance(row, Mapping) for row in given)
+    if isinstance(given, str | os.PathLike):
+        given = [given]
+    if isinstance(given, list | tuple):
+        given = [*expand_patterns(given)]
+    is_records = isinstance(given, list) and bool(given) and all(isinstance(row, Mapping) for row in given)
     reader = _TableReader(trained=trained, limits=limits)
     if isinstance(given, Manifest):
-        inputs = reader.of_table(given.table, media.at(media.url or given.videos), "the manifest", is_matched=True)
-    elif _is_table_file(given):
-        inputs = reader.of_file(absolute(given), media)
+        inputs = reader.of_manifest(given.table, media.at(media.url or given.videos))
+    elif isinstance(given, list) and given and all(map(_is_stored_table, given)):
+        inputs = reader.of_files([*map(absolute, given)], media)
     elif is_records or hasattr(given, "columns") or isinstance(given, pa.RecordBatch):
         table = given if isinstance(given, pa.Table) else as_arrow(given)
         inputs = reader.of_table(table, media, "the table")
     elif media.url:
-        raise InputError("videos (--videos) is the root of the paths in a table or a manifest; leave it out")
+        raise InputError(
+            "videos (--videos) is the root of the paths in a table or a manifest; leave it out, or give only tables: "
+            "files, or directories with nothing but Parquet files"
+        )
     elif isinstance(given, Mapping) or _is_numbers(given):
         inputs = _of_arrays(given, trained)
     else:
@@ -78,10 +85,25 @@ def open_inputs(given: Any, trained: TrainedNetwork, media: MediaRoot, *, limits
     return inputs
 
 
-def _is_table_file(given: Any) -> bool:
-    return (
-        isinstance(given, str | os.PathLike) and is_clip_table(os.fspath(given)) and not is_directory(absolute(given))
-    )
+def _is_stored_table(given: Any) -> bool:
+    if not isinstance(given, str | os.PathLike):
+        return False
+    path = absolute(given)
+    if is_clip_table(path):
+        return not is_directory(path) or bool(parquet_parts(path))
+    return is_folder(path_text(given)) and bool(parquet_parts(path))
+
+
+def _has_schema(path: str) -> bool:
+    """Whether `open_table` reads a stored table. It does not read JSON, which has no features."""
+    return is_table(path) or not is_clip_table(path)
+
+
+def _has_rows(path: str) -> bool:
+    if not _has_schema(path):
+        return True
+    with open_table(path) as file:
+        return bool([*islice(file.read([name for name in file.schema.names if name][:1]), 1)])
 
 
 def _is_numbers(given: Any) -> bool:
@@ -140,35 +162,52 @@ class _TableReader:
     trained: TrainedNetwork
     limits: DecodeLimits
 
-    def of_file(self, path: str, media: MediaRoot) -> Inputs:
-        if is_table(path):  # JSON has no features.
-            with open_table(path) as file:
-                if not media.url and _has_features(file.schema, self.trained, path):
-                    if find_column(file.schema, "id") is not None:
-                        features = FeatureTable(path, self.limits)  # It may be larger than the memory.
-                        return Inputs(features=clips_of_table(features, features.clips), total=len(features.clips))
-                    batches = [*file.read([name for name in file.schema.names if name])]
-                    table = pa.concat_tables(batches) if batches else file.schema.empty_table()
-                    return self.of_table(table, media, path)
-                if not [*islice(file.read([name for name in file.schema.names if name][:1]), 1)]:
-                    return Inputs(total=0)
-        return self._of_cells(read_cells(path, labelled=False), media.at(media.url or path.rpartition("/")[0]), path)
+    def of_files(self, paths: Sequence[str], media: MediaRoot) -> Inputs:
+        if not media.url and _has_schema(paths[0]):
+            with open_table(paths[0]) as file:
+                schema = file.schema
+            if _has_features(schema, self.trained, paths[0]):
+                return self._of_feature_files(paths, has_ids=find_column(schema, "id") is not None)
+        sources = list[Source]()
+        for root, group in groupby(filter(_has_rows, paths), lambda path: media.url or path.rpartition("/")[0]):
+            tables = [*group]
+            clips = read_clips(read_tables(tables, labelled=False), media.at(root), sources=tables)
+            sources += self._sources(clips, media.at(root), first_row=len(sources))
+        return self._of_sources(sources, media)
 
-    def of_table(self, table: pa.Table, media: MediaRoot, what: str, *, is_matched: bool = False) -> Inputs:
+    def of_table(self, table: pa.Table, media: MediaRoot, what: str) -> Inputs:
         if not table.num_rows:
             return Inputs(total=0)
         if not media.url and _has_features(table.schema, self.trained, what):
             features = open_table_in_memory(table, self.limits)
             return Inputs(features=clips_of_table(features, features.clips), total=len(features.clips))
-        return self._of_cells(unlabelled_cells(table, what=what), media, what, is_matched=is_matched)
+        clips = read_clips(unlabelled_cells(table, what=what), media, sources=[what])
+        return self._of_sources(self._sources(clips, media), media)
 
-    def _of_cells(self, cells: Cells, media: MediaRoot, what: str, *, is_matched: bool = False) -> Inputs:
+    def of_manifest(self, table: pa.Table, media: MediaRoot) -> Inputs:
+        if not table.num_rows:
+            return Inputs(total=0)
+        return self._of_sources(self._sources(clips_of_manifest(table), media, is_matched=True), media)
+
+    def _of_feature_files(self, paths: Sequence[str], *, has_ids: bool) -> Inputs:
+        if has_ids and len(paths) == 1:
+            features = FeatureTable(paths[0], self.limits)  # It may be larger than the memory.
+            return Inputs(features=clips_of_table(features, features.clips), total=len(features.clips))
+        with open_table(*paths) as file:
+            return self.of_table(file.read_all([name for name in file.schema.names if name]), MediaRoot(), paths[0])
+
+    def _sources(
+        self, clips: Annotations, media: MediaRoot, *, is_matched: bool = False, first_row: int = 0
+    ) -> list[Source]:
         encoders = [self.trained.inputs.encoders.get(name) for name in self.trained.model.modalities]
         text = next((each.column for each in encoders if each is not None and each.reads == "text"), "")
-        media = media.absolute()
-        sources = sources_of_table(cells, media, what=what, text_column=text, is_matched=is_matched)
+        return sources_of_table(clips, media.absolute(), text_column=text, is_matched=is_matched, first_row=first_row)
+
+    def _of_sources(self, sources: list[Source], media: MediaRoot) -> Inputs:
+        if not sources:
+            return Inputs(total=0)
         if media.is_table:  # The paths of such a manifest are the ids of a table of features.
             _feature_specs(self.trained)
-            clips = clips_of_table(FeatureTable(media.url, self.limits), [source.entry.uri for source in sources])
-            return Inputs(features=clips, total=len(sources))
+            features = FeatureTable(absolute(media.url), self.limits)
+            return Inputs(features=clips_of_table(features, [each.entry.uri for each in sources]), total=len(sources))
         return Inputs(sources=sources, total=len(sources))

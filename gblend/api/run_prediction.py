@@ -61,9 +61,10 @@ class PredictionMixin(RunModels):
         """Yield the prediction for each clip as soon as it is ready.
 
         Args:
-            files: Media files or folders, as paths, URLs, bytes or open files; an iterator is read one file at a time.
-                Or a `Manifest`, or a table with ``path`` and perhaps ``start``, ``end`` and ``id``. A run on features
-                takes arrays by modality, a table of features, or ``.npz`` files. A table is a file or a DataFrame.
+            files: Media files or folders, as paths, URLs, patterns, bytes or open files; an iterator is read one file
+                at a time. Or a `Manifest`, or a table with ``path`` and perhaps ``start``, ``end`` and ``id``, in any
+                form that `Manifest.from_table` takes. A run on features takes arrays by modality, a table of features,
+                or ``.npz`` files.
             videos: Root of the paths in a table. Default: that of the `Manifest`, or the folder of the table's file.
             views: Windows per file, spread evenly in time. For a run on embeddings, this is a maximum, and applies only
                 to files that are longer than its training clips. Given features are read in as many windows as cover

@@ -31,7 +31,7 @@ logger = logging.getLogger(__name__)
 
 def root_of_table(path: str) -> str:
     """Return the folder of a table, or for one in a directory of `auto`, the root of that directory's files."""
-    folder = os.path.dirname(path) or "."
+    folder = os.path.dirname(path.rstrip("/")) or "."
     settings = f"{absolute(folder)}/{AUTO_FILE}"
     if Store(settings).is_web or not exists(settings):
         return folder

@@ -9,23 +9,23 @@ import math
 import os
 from collections.abc import Iterable, Sequence
 from dataclasses import dataclass
+from itertools import chain
 from typing import Any
 
 import numpy as np
 import pyarrow as pa
-import pyarrow.parquet as pq
 from jaxtyping import Bool, Float32, Int
 
 from gblend.errors import InputError
+from gblend.pipelines.annotations.table_files import is_typed_table, open_table
 from gblend.pipelines.feature_table import read_lists
 from gblend.pipelines.manifest import repeated_rows
 from gblend.schemas.tables import pc
 from gblend.schemas.tensor import TensorSpec
 from gblend.storage.channel_statistics import channel_statistics
-from gblend.storage.open_file import open_file
 
 BATCH_ROWS = 1024
-"""Number of rows that are read from the file at a time."""
+"""Number of rows that are converted at a time."""
 
 CHUNK_BYTES = 64 << 20
 """Bytes of values that are in memory at a time while statistics and the checksum are computed."""
@@ -73,17 +73,19 @@ def read_tensors(
     the dataset has already (``before``, with the positions of their clips) are added to those of the file. One that
     differs from the file is an `OtherValuesError`.
     """
-    has, positions = np.zeros(len(clip_ids), dtype=bool), np.empty(0, np.int64)
+    has = np.zeros(len(clip_ids), dtype=bool)
+    positions = np.empty(0, np.int64)
     shape: tuple[int, ...] | None = None
     values: Any = None
     try:
-        with open_file(path) as file:
-            parquet = pq.ParquetFile(file)
-            column = _tensor_column(parquet.schema_arrow, name, path)
-            ids = parquet.read(columns=["clip_id"])["clip_id"].combine_chunks()
+        if not is_typed_table(path):
+            raise InputError(f"{path} is not a Parquet file; write `clip_id` and a tensor column")
+        with open_table(path) as table:
+            column = _tensor_column(table.schema, name, path)
+            ids = table.read_all(["clip_id"])["clip_id"].combine_chunks()
             positions = _positions(ids, clip_ids, failed, path)
             read = 0
-            for batch in parquet.iter_batches(BATCH_ROWS, columns=[column]):
+            for batch in chain.from_iterable(rows.to_batches(BATCH_ROWS) for rows in table.read([column])):
                 part = slice(read, read := read + batch.num_rows)
                 filled = batch.column(column).is_valid()
                 filled_ids = ids[part].filter(filled).to_pylist()
@@ -104,13 +106,12 @@ def read_tensors(
                 values[targets[targets >= 0]] = tensors[targets >= 0].reshape(-1, values.shape[1])
     except FileNotFoundError:
         raise FileNotFoundError(f"there is no file of tensors at {path}") from None
-    except pa.ArrowInvalid as error:
-        raise InputError(f"{path} is not a Parquet file ({error}); write `clip_id` and a tensor column") from None
     if shape is not None and values is not None:
         for position, tensor in before:
             if tensor.shape != shape or (has[position] and not np.array_equal(values[position], tensor.ravel())):
                 raise OtherValuesError(clip_id=clip_ids[position], shape=shape)
-            has[position], values[position] = True, tensor.ravel()
+            has[position] = True
+            values[position] = tensor.ravel()
     if shape is None or values is None or not (has & training).any():
         raise InputError(f"{path} has a tensor for none of the dataset's training clips; check its clip_id column")
     rows = max(1, CHUNK_BYTES // (8 * values.shape[1]))

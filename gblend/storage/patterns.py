@@ -53,6 +53,8 @@ def _matches(path: str) -> list[str]:
     while has_wildcards(folder) and not _exists(folder):  # A folder may be called "videos [2020]".
         folder = folder[: folder.rstrip("/").rfind("/") + 1]
     pattern = path.removeprefix(folder)
+    if not glob.has_magic(pattern):
+        return []
     if any("**" in part and part != "**" for part in pattern.split("/")):
         raise InputError(f"the pattern {path} has ** within a name; write it as a folder, as in **/*.mp4")
     store = Store(folder or ".")

@@ -70,6 +70,8 @@ MISSING_COLUMN = {
 }
 """What to do if a needed column is missing."""
 
+WHOLE_FILES = "every clip is a whole file, because there are no columns 'start' and 'end'"
+
 UNIT_NAMES = {1e-3: " in ms", 1e-6: " in µs", 1e-9: " in ns", 60.0: " in minutes", 3600.0: " in hours"}
 """Units of time that the report names."""
 
@@ -160,9 +162,9 @@ def find_columns(
             names[plain.index(candidates[0])] = column
     units_s = {}
     for role, (at, unit_s) in find_times(header, what=what).items():
-        names[at], units_s[role] = role, unit_s
-    if labelled:
-        _refuse_unclear_names(header, names, what)
+        names[at] = role
+        units_s[role] = unit_s
+    _refuse_unclear_names(header, names, what, labelled=labelled)
     tasks = {name: name.removeprefix(LABEL_PREFIX) for name in names if name.startswith(LABEL_PREFIX)}
     if "label" in names:
         if default_task in tasks.values():
@@ -213,6 +215,8 @@ def find_columns(
     described = ["" if given in (*details.values(), *rates) else given for given in header]
     notes = _notes(described, names, units_s)
     notes += [ColumnsNote(f"the column {name!r} is read for folders of frames") for name in rates]
+    if not labelled and (times := _unread_times(header, units_s)):
+        notes.append(f"the column {times[0]!r} is not read; {WHOLE_FILES}")
     return Columns(
         names=tuple(names),
         tasks=tasks,
@@ -231,9 +235,11 @@ def _task_column(name: str) -> str:
     return LABEL_PREFIX + name[len(LABEL_PREFIX) :] if name.lower().startswith(LABEL_PREFIX) else ""
 
 
-def _refuse_unclear_names(header: Sequence[str], names: Sequence[str], what: str) -> None:
+def _refuse_unclear_names(header: Sequence[str], names: Sequence[str], what: str, *, labelled: bool) -> None:
     for name, meaning in zip(header, names, strict=True):
         meant = None if meaning or time_meaning(plain_name(name))[0] else _similar_column(name)
+        if not labelled and (meant in ("label", "split", "group") or _task_column(name)):
+            continue
         if meant == "label" and meant not in names and sum(_similar_column(each) == meant for each in header) > 1:
             raise InputError(
                 f"{what} has several columns such as {name!r}; write the classes of a clip in one column 'label', "
@@ -261,6 +267,11 @@ def _similar_column(name: str) -> str | None:
     return None
 
 
+def _unread_times(header: Sequence[str], units_s: Mapping[str, float]) -> list[str]:
+    """Return the columns that may hold times, of a table in which none is read."""
+    return [] if units_s else [name for name in header if re.fullmatch(UNREAD_TIMES, plain_name(name))]
+
+
 def _notes(header: Sequence[str], names: Sequence[str], units_s: Mapping[str, float]) -> list[str]:
     """Report which columns have other names than ours, and which are not read."""
     pairs = [(given, name) for given, name in zip(header, names, strict=True) if given]
@@ -274,8 +285,8 @@ def _notes(header: Sequence[str], names: Sequence[str], units_s: Mapping[str, fl
     notes: list[str] = [ColumnsNote(f"columns read: {', '.join(renamed)}")] if renamed else []
     if ignored:
         hint = f"; call {groups[0]!r} 'group' to keep its clips together" if groups and "group" not in names else ""
-        if not units_s and any(re.fullmatch(UNREAD_TIMES, plain_name(name)) for name in ignored):
-            hint += "; every clip is a whole file, because there are no columns 'start' and 'end'"
+        if _unread_times(ignored, units_s):
+            hint += f"; {WHOLE_FILES}"
         notes.append(ColumnsNote(f"columns kept but not read: {shorten(ignored)}{hint}"))
     return notes
 

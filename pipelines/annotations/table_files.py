@@ -5,15 +5,16 @@ Whatever the format, annotations become text cells, so that all of them pass the
 
 import re
 from collections.abc import Callable, Iterator, Sequence
-from contextlib import ExitStack, contextmanager
+from contextlib import ExitStack, contextmanager, nullcontext
 from dataclasses import dataclass
 from itertools import islice
 from typing import Any
 
+import numpy as np
 import pyarrow as pa
 import pyarrow.parquet as pq
 
-from gblend.errors import InputError
+from gblend.errors import InputError, shorten
 from gblend.pipelines.annotations.column_names import Columns, is_column_name
 from gblend.pipelines.annotations.columns import is_list, pc
 from gblend.pipelines.annotations.json_text import DECODER, parse_json, without_lone_surrogates
@@ -28,6 +29,7 @@ from gblend.pipelines.annotations.text_files import (
     to_columns,
 )
 from gblend.storage.open_file import open_file
+from gblend.storage.table_parts import TablePart, table_parts
 
 MEDIA_INSIDE = "media inside a table are not read: write the bytes of each clip to a file with its name"
 
@@ -51,16 +53,78 @@ class TableFile:
     read: Callable[[Sequence[str]], Iterator[pa.Table]]
     """Yields the rows in batches, with the given columns."""
 
+    def read_all(self, columns: Sequence[str]) -> pa.Table:
+        """Return all rows, with the given columns."""
+        batches = [*self.read(columns)]
+        return pa.concat_tables(batches) if batches else self.schema.empty_table().select(list(columns))
+
 
 def is_typed_table(path: str) -> bool:
-    """Whether a file is a Parquet or Arrow table, by its content."""
-    with _open_binary(path) as file:
+    """Whether a table is Parquet or Arrow, by its content."""
+    with _open_binary(table_parts(path)[0].path) as file:
         return file.read(6).startswith((b"PAR1", b"ARROW1", ARROW_STREAM))
 
 
 @contextmanager
-def open_table(path: str) -> Iterator[TableFile]:
-    """Open a table, given as path or fsspec URL. A damaged file, or one of another format, is an `InputError`."""
+def open_table(*paths: str) -> Iterator[TableFile]:
+    """Open the `table_parts` of paths or fsspec URLs as one table.
+
+    A damaged file, one of another format, or one with other columns than the first is an `InputError`.
+    """
+    parts = [part for path in paths for part in table_parts(path)]
+    what = shorten(paths)
+    is_one_file = len(parts) == 1 and not parts[0].partition
+    with _open_file(parts[0].path) if is_one_file else nullcontext(_join_parts(parts, what=what)) as table:
+        try:
+            yield table
+        except (pa.ArrowInvalid, pa.ArrowNotImplementedError) as error:
+            why = " ".join(str(error).split())
+            raise InputError(f"{what} has a column of an unusable type ({why}); store it as text or numbers") from None
+
+
+def _join_parts(parts: Sequence[TablePart], *, what: str) -> TableFile:
+    """Return a table that reads one part after the other. One is open at a time, because there may be thousands."""
+    schemas = {part.path: _schema_of(part) for part in parts}
+    parts = [part for part in parts if schemas[part.path].names]  # An empty block may have no columns.
+    if not parts:
+        raise InputError(f"{what} has no rows")
+    first = parts[0].path
+    for part in parts:
+        if others := sorted({*schemas[part.path].names} ^ {*schemas[first].names}):
+            raise InputError(
+                f"{first} and {part.path} differ in the columns {shorten(others)}; give all parts the same"
+            )
+    try:
+        # Writers infer the types part by part: a column may have only whole numbers or empty cells in one.
+        schema = pa.unify_schemas([schemas[part.path] for part in parts], promote_options="permissive")
+    except (pa.ArrowInvalid, pa.ArrowTypeError) as error:
+        raise InputError(f"the parts of {what} differ in their types ({error}); give all parts the same") from None
+
+    def read(columns: Sequence[str]) -> Iterator[pa.Table]:
+        for part in parts:
+            yield from _read_part(part, pa.schema([schema.field(name) for name in columns]))
+
+    return TableFile(schema=schema, read=read)
+
+
+def _schema_of(part: TablePart) -> pa.Schema:
+    with _open_file(part.path) as table:
+        added = [pa.field(name, pa.string()) for name in part.partition if name not in table.schema.names]
+        return pa.schema([*table.schema, *added], metadata=table.schema.metadata)
+
+
+def _read_part(part: TablePart, schema: pa.Schema) -> Iterator[pa.Table]:
+    with _open_file(part.path) as table:
+        in_file = set(table.schema.names)
+        stored = [name for name in schema.names if name in in_file]
+        for batch in table.read(stored or table.schema.names[:1]):  # Some column must tell the number of rows.
+            cells = {name: pa.repeat(pa.scalar(cell, pa.string()), len(batch)) for name, cell in part.partition.items()}
+            cells |= {name: batch[name] for name in stored}
+            yield pa.table(cells).select(schema.names).cast(schema)
+
+
+@contextmanager
+def _open_file(path: str) -> Iterator[TableFile]:
     with _open_binary(path) as file, ExitStack() as stack:
         start = file.read(6)
         file.seek(0)
@@ -76,11 +140,7 @@ def open_table(path: str) -> Iterator[TableFile]:
             with _as_damage(path):
                 yield from table.read(columns)
 
-        try:
-            yield TableFile(schema=table.schema, read=read)
-        except (pa.ArrowInvalid, pa.ArrowNotImplementedError) as error:
-            why = " ".join(str(error).split())
-            raise InputError(f"{path} has a column of an unusable type ({why}); store it as text or numbers") from None
+        yield TableFile(schema=table.schema, read=read)
 
 
 @contextmanager
@@ -96,7 +156,9 @@ def _open_binary(path: str) -> Iterator[Any]:
     try:
         file = open_file(path)
     except IsADirectoryError:
-        raise InputError(f"{path} is a directory; give one file, into which you have joined its parts") from None
+        raise InputError(
+            f"{path} is a directory, which is a table only if it has Parquet files and no others; name the files"
+        ) from None
     with file:
         yield file
 
@@ -264,12 +326,13 @@ def annotation_cells(table: TableFile, columns: Columns, *, what: str) -> pa.Tab
         pa.table({name: text(batch[given], given) for given, name in names.items()})
         for batch in table.read(list(names))
     ]
-    rows = sum(batch.num_rows for batch in batches)
-    if not rows:
-        raise InputError(f"{what} has no rows")
-    cells = pa.concat_tables(batches)
+    cells = (
+        pa.concat_tables(batches) if batches else pa.schema(dict.fromkeys(names.values(), pa.string())).empty_table()
+    )
+    rows = cells.num_rows
     cells = pa.table({name: pc.fill_null(cells[name], "") for name in cells.column_names})
-    source, line = pa.array([0] * rows, pa.int16()), pa.array(range(1, rows + 1), pa.int32())
+    source = pa.array([0] * rows, pa.int16())
+    line = pa.array(range(1, rows + 1), pa.int32())
     return cells.append_column("source", source).append_column("line", line)
 
 
@@ -282,8 +345,9 @@ def without_steps(cells: pa.Table) -> pa.Table:
     """
     # The user's own columns may differ from step to step. The first row has those of the clip.
     names = [name for name in cells.column_names if name not in ("source", "line") and not name.startswith(OWN_PREFIX)]
-    first = cells.group_by(names).aggregate([("line", "min")])["line_min"]
-    return cells.filter(pc.is_in(cells["line"], value_set=first.combine_chunks()))
+    # Lines begin anew in each of several tables.
+    numbered = cells.select(names).append_column("line", pa.array(np.arange(cells.num_rows)))
+    return cells.take(numbered.group_by(names).aggregate([("line", "min")])["line_min"].sort())
 
 
 def _list_text(column: pa.ChunkedArray, what: str) -> pa.Array:

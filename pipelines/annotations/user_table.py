@@ -8,14 +8,14 @@ The video root can be a table of features (`gblend.pipelines.feature_table`). It
 
 import json
 import re
-from collections.abc import Callable, Iterable, Iterator, Mapping
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from dataclasses import replace
 from functools import partial
 from typing import Any
 
 import pyarrow as pa
 
-from gblend.errors import InputError
+from gblend.errors import InputError, shorten
 from gblend.pipelines.annotations.class_names import NO_VALUE
 from gblend.pipelines.annotations.column_names import (
     Columns,
@@ -56,6 +56,8 @@ from gblend.pipelines.annotations.times import has_decimal_comma, seconds_column
 from gblend.pipelines.decoding.clip_types import DecodeLimits
 from gblend.pipelines.media.names import is_table
 from gblend.process.durations import duration_text
+from gblend.schemas.checks import require
+from gblend.storage.patterns import expand_pattern
 
 ABSOLUTE_PATH = r"^[/\\]|^[A-Za-z][A-Za-z0-9+.-]+:[^ ]"
 """Matches absolute paths, and names that FFmpeg could take for a protocol, such as ``concat:``."""
@@ -65,6 +67,9 @@ PARENT_FOLDER = r"(^|[/\\])\.\.([/\\]|$)"
 
 CONTROL_CHARACTER = r"[\x00-\x08\x0e-\x1f\x7f]"
 """Matches characters that nobody sees, as in color codes of a terminal."""
+
+MAX_TABLES = 1 << 15
+"""The column ``source`` has 16 bits."""
 
 SHORTEST_S = 0.03
 """If all clips are shorter, their times are in another unit."""
@@ -84,15 +89,46 @@ Cells = tuple[pa.Table, Columns, list[BadRow]]
 
 
 def from_csv(
-    path: str, *, default_task: str = "label", bad_rows: BadRows = "refuse", videos: str = "", needs_split: bool = True
+    path: str | Sequence[str],
+    *,
+    default_task: str = "label",
+    bad_rows: BadRows = "refuse",
+    videos: str = "",
+    needs_split: bool = True,
 ) -> Annotations:
-    """Read annotations from a path or fsspec URL. The content tells the format.
+    """Read annotations from paths, fsspec URLs or patterns, as one table. The content tells the format.
 
     Without ``needs_split``, a table may lack that column, and its splits are null.
     """
-    cells, columns, bad = read_cells(path, default_task=default_task, videos=videos)
+    given = [path] if isinstance(path, str) else path
+    paths = [match for each in given for match in expand_pattern(each)]
+    cells, columns, bad = read_tables(paths, default_task=default_task, videos=videos)
     columns = columns if needs_split else replace(columns, lacks_split="")
-    return _to_annotations(cells, columns, bad, what=path, bad_rows=bad_rows, videos=videos)
+    return to_annotations(cells, columns, bad, sources=paths, bad_rows=bad_rows, videos=videos)
+
+
+def read_tables(paths: Sequence[str], *, default_task: str = "label", videos: str = "", labelled: bool = True) -> Cells:
+    """Join the `read_cells` of tables whose columns mean the same. The column ``source`` is an index into ``paths``."""
+    require(0 < len(paths) <= MAX_TABLES, "the number of tables", f"1 to {MAX_TABLES} (a directory is one)", len(paths))
+    tables = list[pa.Table]()
+    meanings = list[Columns]()
+    bad = list[BadRow]()
+    for source, path in enumerate(paths):
+        cells, columns, bad_of_table = read_cells(path, default_task=default_task, videos=videos, labelled=labelled)
+        if meanings and (others := _read_columns(columns) ^ _read_columns(meanings[0])):
+            names = shorten(sorted({name for name, _ in others}))
+            raise InputError(f"{paths[0]} and {path} differ in {names}; give all tables the same columns and units")
+        numbers = pa.repeat(pa.scalar(source, pa.int16()), cells.num_rows)
+        tables.append(cells.set_column(cells.column_names.index("source"), "source", numbers))
+        meanings.append(columns)
+        bad += bad_of_table
+    notes = dict.fromkeys(note for columns in meanings for note in columns.notes)
+    return pa.concat_tables(tables, promote_options="default"), replace(meanings[0], notes=tuple(notes)), bad
+
+
+def _read_columns(columns: Columns) -> set[tuple[str, float | None]]:
+    """Return the columns that are read, with the units of times."""
+    return {(name, columns.units_s.get(name)) for name in (*columns.names, *columns.details.values()) if name}
 
 
 def read_cells(
@@ -133,7 +169,7 @@ def parse_table(
     ('1', '2')
     """
     cells = _text_cells(text, partial(_find_columns, default_task=default_task, what=what, videos=videos), what=what)
-    return _to_annotations(*cells, what=what, bad_rows=bad_rows, videos=videos)
+    return to_annotations(*cells, sources=[what], bad_rows=bad_rows, videos=videos)
 
 
 def _text_cells(text: Text, find: Callable[[pa.Schema], Columns], *, what: str) -> Cells:
@@ -196,14 +232,15 @@ def _json_cells(
             yield line, cells
 
 
-def _to_annotations(
-    cells: pa.Table, columns: Columns, bad: list[BadRow], *, what: str, bad_rows: BadRows, videos: str
+def to_annotations(
+    cells: pa.Table, columns: Columns, bad: list[BadRow], *, sources: Sequence[str], bad_rows: BadRows, videos: str
 ) -> Annotations:
+    """Check and convert the cells of the tables ``sources``, for a manifest or for a prediction."""
     if columns.lacks_split:
         raise InputError(columns.lacks_split)
     if is_table(videos) and cells.num_rows:
         cells = without_steps(cells)
-    rows = AnnotationRows([cells], sources=[what], bad=bad, bad_rows=bad_rows)
+    rows = AnnotationRows([cells], sources=sources, bad=bad, bad_rows=bad_rows)
     table, notes = check_cells(rows, columns, videos=videos)
     notes = [*columns.notes, *notes]
     labels = [read_labels(rows, name, task, notes) for name, task in columns.tasks.items()]
@@ -226,11 +263,12 @@ def check_cells(rows: AnnotationRows, columns: Columns, *, videos: str = "") -> 
         rows.reject(
             pc.match_substring_regex(path, f"{ABSOLUTE_PATH}|{PARENT_FOLDER}"),
             lambda row: (
-                f"path {row['path']!r} is not a plain path below the video root{f' {videos}' if videos else ''}"
+                f"path {row['path']!r} is not a plain path below the video root{f' {videos}' if videos else ''}; "
+                "correct it, or name its root with --videos"
             ),
         )
     split = rows.splits() if "split" in columns.names else pa.nulls(len(path), pa.string())
-    start_s, end_s = read_spans(rows, columns)
+    start_s, end_s = _read_spans(rows, columns)
     if "duration" in columns.units_s:
         is_empty = pc.equal(end_s, pc.fill_null(start_s, 0.0))
         rows.reject(is_empty, lambda row: f"duration must be above 0, got {row['duration']!r}")
@@ -256,7 +294,7 @@ def check_cells(rows: AnnotationRows, columns: Columns, *, videos: str = "") -> 
     return table, notes
 
 
-def read_spans(rows: AnnotationRows, columns: Columns) -> tuple[Any, Any]:
+def _read_spans(rows: AnnotationRows, columns: Columns) -> tuple[Any, Any]:
     """Return start and end of every row in seconds, and reject rows whose cells are no times."""
     seconds = seconds_columns(rows, columns.units_s)
     start_s, end_s = (seconds.get(name, pa.nulls(len(rows.good), pa.float64())) for name in ("start", "end"))

@@ -49,7 +49,7 @@ def is_table(root: str) -> bool:
     >>> is_table("s3://b/features.parquet"), is_table("videos")
     (True, False)
     """
-    return hide_signature(root).lower().endswith(TABLE_EXTENSIONS)
+    return hide_signature(root).rstrip("/").lower().endswith(TABLE_EXTENSIONS)
 
 
 def split_source(path: str) -> tuple[str, str]:

@@ -38,7 +38,7 @@ DRAWN_SPLIT = "drawn_split"
 
 
 def _csv(
-    *, annotations: str, flags: SpanFlags, task: str = "label", val: float = 0.0, test: float = 0.0
+    *, annotations: tuple[str, ...], flags: SpanFlags, task: str = "label", val: float = 0.0, test: float = 0.0
 ) -> BuiltManifest:
     """Make a manifest from your own table: CSV with a header, JSON lines, Parquet or Arrow (Feather).
 
@@ -47,7 +47,8 @@ def _csv(
     of frames, whose rate is in a column fps, or in --frame-rate.
 
     Args:
-        annotations: The table, path or fsspec URL.
+        annotations: Tables with the same columns: files, directories of Parquet files or patterns, as paths or fsspec
+            URLs.
         flags: Paths and checks. The videos may be a table of features instead.
         task: Name of the task of the column "label".
         val: Share of the training clips that become validation, in whole groups, if the table has no val.

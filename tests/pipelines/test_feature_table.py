@@ -231,9 +231,9 @@ def test_columns_that_may_be_features_are_counted_and_not_listed(tmp_path):
     assert notes[0].endswith(" and 84 more")
 
 
-def test_a_directory_of_parts_is_no_table(tmp_path):
+def test_a_directory_without_parts_is_no_table(tmp_path):
     (tmp_path / "x.parquet").mkdir()
-    with pytest.raises(ValueError, match="is a directory; give one file"):
+    with pytest.raises(ValueError, match="is a table only if it has Parquet files"):
         list_root(MediaRoot(url=str(tmp_path / "x.parquet")))
 
 

@@ -1,11 +1,11 @@
 """The clips that a manifest or a user's table lists, as sources to predict. They need neither labels nor splits.
 
-Columns, times, paths and audio files are read by the functions that make a manifest. Unlike in a manifest, every row
-stays: a row with a missing file or an empty span fails when it is predicted.
+A table is read and refused by the functions that make a manifest. Unlike in a manifest, every row stays: a row with a
+missing file fails when it is predicted, and a repeated row is predicted again.
 """
 
 import logging
-from collections.abc import Callable
+from collections.abc import Sequence
 from dataclasses import replace
 from typing import Any
 
@@ -16,19 +16,22 @@ from gblend.errors import InputError
 from gblend.inference.inputs.sources import Source
 from gblend.pipelines.annotations.audio_files import folders_near, pair_audio, pairs_by_stem
 from gblend.pipelines.annotations.column_names import COMMON_NAMES
-from gblend.pipelines.annotations.columns import empty_to_null, pc, to_array
+from gblend.pipelines.annotations.columns import empty_to_null, pc, to_array, to_mask
 from gblend.pipelines.annotations.frame_folders import explain_frames
 from gblend.pipelines.annotations.frame_rates import folders_of_table, frame_rates
 from gblend.pipelines.annotations.match_files import match_files, to_plain_paths, without_root
-from gblend.pipelines.annotations.table import OWN_PREFIX, AnnotationRows, Annotations
+from gblend.pipelines.annotations.notes import ColumnsNote
+from gblend.pipelines.annotations.table import OWN_PREFIX, Annotations, clip_table
 from gblend.pipelines.annotations.text_files import plain_name
-from gblend.pipelines.annotations.times import has_decimal_comma
-from gblend.pipelines.annotations.user_table import Cells, read_spans
+from gblend.pipelines.annotations.user_table import Cells, to_annotations, unlabelled_cells
+from gblend.pipelines.build_manifest import find_conflicts
 from gblend.pipelines.decoding.clip_types import AudioFile
+from gblend.pipelines.manifest import repeated_rows
 from gblend.pipelines.media.listing import list_root
 from gblend.pipelines.media.root import MediaRoot
 from gblend.schemas.tables import AUDIO_REPLACES, AUDIO_URI
 from gblend.storage.files import Store
+from gblend.storage.paths import absolute
 from gblend.storage.store_errors import is_missing, is_refused
 
 logger = logging.getLogger(__name__)
@@ -43,15 +46,39 @@ def find_column(schema: pa.Schema, meaning: str) -> str | None:
     return next((plain[name] for name in COMMON_NAMES[meaning].split() if name in plain), None)
 
 
-def sources_of_table(
-    cells: Cells, media: MediaRoot, *, what: str, text_column: str = "", is_matched: bool = False
-) -> list[Source]:
-    """Return a source for every row.
+def read_clips(cells: Cells, media: MediaRoot, *, sources: Sequence[str]) -> Annotations:
+    """Return the clips of the tables ``sources``, and log the notes on them. A bad row is an `InputError`."""
+    table, columns, bad = cells
+    root = media.url or absolute("")
+    if not root.strip("/"):
+        table = table.set_column(table.column_names.index("path"), "path", _relative(table["path"], root))
+    clips = to_annotations(table, columns, bad, sources=sources, bad_rows="report", videos=root)
+    if clips.bad:
+        raise InputError(f"{clips.bad[0]}; bad rows: {len(clips.bad)}")
+    for note in clips.notes:
+        if not isinstance(note, ColumnsNote):  # It would list the labels as unread.
+            logger.warning(f"note: {note}")
+    if clips.audio_column and (name := OWN_PREFIX + clips.audio_column) in clips.table.column_names:
+        audio = _relative(clips.table[name], absolute(root))
+        clips = replace(clips, table=clips.table.set_column(clips.table.column_names.index(name), name, audio))
+    return clips
 
-    Paths are below ``media``, and ``what`` names the table in errors. A manifest ``is_matched``: its files and their
-    audio have been found already.
+
+def clips_of_manifest(manifest: pa.Table) -> Annotations:
+    """Return the clips of a manifest, which was checked when it was made."""
+    cells, _, _ = unlabelled_cells(manifest, what="the manifest")
+    columns = {name: empty_to_null(cells[name]) for name in cells.column_names if name.startswith(OWN_PREFIX)}
+    columns |= {name: manifest[name] for name in ("clip_id", "start_s", "end_s")}
+    return Annotations(table=clip_table({"name": manifest["uri"], **columns}), tasks=())
+
+
+def sources_of_table(
+    clips: Annotations, media: MediaRoot, *, text_column: str = "", is_matched: bool = False, first_row: int = 0
+) -> list[Source]:
+    """Return a source for every row. Clips without an id are numbered from ``first_row``.
+
+    Paths are below ``media``. A manifest ``is_matched``: its files and their audio have been found already.
     """
-    clips = _read_clips(cells, videos=media.url, what=what)
 
     def column(name: str) -> list[Any]:
         return clips.table[name].to_pylist() if name in clips.table.column_names else [None] * clips.table.num_rows
@@ -62,6 +89,7 @@ def sources_of_table(
         uris = column("name")
     else:
         uris, audio = _match_files(clips, media)
+    _require_distinct_ids(clips, pa.array(uris, pa.string()))
     rates_hz, bad = frame_rates(clips, pa.array(uris, pa.string()), np.ones(len(uris), bool), media)
     if bad:
         raise InputError(f"{bad[min(bad)]}; bad rows: {len(bad)}")
@@ -77,29 +105,17 @@ def sources_of_table(
             end_s=end_s,
             text=text,
         )
-        for at, (uri, paired, rate_hz, clip_id, start_s, end_s, text) in enumerate(rows)
+        for at, (uri, paired, rate_hz, clip_id, start_s, end_s, text) in enumerate(rows, first_row)
     ]
 
 
-def _read_clips(cells: Cells, *, videos: str, what: str) -> Annotations:
-    table, columns, bad = cells
-    rows = AnnotationRows([table], sources=[what], bad=bad, bad_rows="report")
-    path = _relative(rows["path"], videos)
-    rows.reject(pc.equal(path, ""), lambda _: "path is empty; fill it in, or remove the row")
-    rows.reject(
-        pc.match_substring_regex(path, "^/|://"),
-        lambda row: f"{row['path']!r} is not below {videos}; name its root with --videos",
-    )
-    start_s, end_s = read_spans(rows, columns)
-    if rows.bad:
-        raise InputError(f"{rows.check_bad_rows()[0]}; bad rows: {len(rows.bad)}")
-    own = {name: empty_to_null(rows[name]) for name in table.column_names if name.startswith(OWN_PREFIX)}
-    audio_column = columns.details.get("audio", "")
-    own |= {name: _relative(own[name], videos) for name in own.keys() & {OWN_PREFIX + audio_column}}
-    read = {"name": path, "start_s": start_s, "end_s": end_s, "clip_id": empty_to_null(rows["id"]), **own}
-    decimal_comma = has_decimal_comma([rows[name] for name in columns.units_s])
-    clips = rows.to_annotations(read, [], matched_by="path", root=videos)
-    return replace(clips, audio_column=audio_column, has_decimal_comma=decimal_comma)
+def _require_distinct_ids(clips: Annotations, uris: pa.Array) -> None:
+    """Raise `InputError` if the table gives one id to different clips."""
+    ids = to_array(clips.table["clip_id"])
+    named = np.flatnonzero(to_mask(ids.is_valid()))
+    repeats, firsts = repeated_rows(ids.drop_null())
+    if conflicts := find_conflicts(clips, uris, ids, named[repeats], named[firsts]):
+        raise InputError(str(next(iter(conflicts.values()))))
 
 
 def _relative(paths: Any, root: str) -> Any:
@@ -129,7 +145,7 @@ def _files_below(clips: Annotations, media: MediaRoot) -> Any:
     problem = "it is the whole file system"
     if clips.root.strip("/"):
         try:
-            files = _list_near(named, media, folders_of_table(clips, media))
+            files = _list_near(named, clips, media)
             if len(files):
                 return files
             problem = "it shows no files in the folders of the clips"
@@ -141,9 +157,10 @@ def _files_below(clips: Annotations, media: MediaRoot) -> Any:
     return named
 
 
-def _list_near(named: Any, media: MediaRoot, takes_folder: Callable[[str], bool] | None) -> Any:
+def _list_near(named: Any, clips: Annotations, media: MediaRoot) -> Any:
+    takes_folder = folders_of_table(clips, media)
     plain = to_plain_paths(named)
-    paths = pc.unique(pa.concat_arrays([named, plain, without_root(plain, media.url)])).to_pylist()
+    paths = pc.unique(pa.concat_arrays([named, plain, without_root(plain, clips.root)])).to_pylist()
     if len({path.rpartition("/")[0] for path in paths}) <= MAX_LISTED_FOLDERS:
         with_frames = takes_folder is not None or media.frame_rate_hz is not None
         files = list_root(media, takes_folder=takes_folder, enters=folders_near(paths, with_frames=with_frames)).files

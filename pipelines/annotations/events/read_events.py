@@ -29,9 +29,12 @@ from gblend.pipelines.annotations.splits import named_split
 from gblend.pipelines.annotations.table import BadRows, check_bad_rows
 from gblend.pipelines.annotations.table_files import is_typed_table
 from gblend.pipelines.annotations.text_files import counted, lines, open_texts, table_rows
+from gblend.pipelines.media.names import is_table
 from gblend.pipelines.media.root import MediaRoot
 from gblend.schemas.task import UNCLEAR_EVENT
 from gblend.storage.files import Store, is_directory, read_bytes
+from gblend.storage.patterns import expand_pattern
+from gblend.storage.table_parts import parquet_parts
 from gblend.storage.urls import without_signatures
 
 OF_ONE_VIDEO = (".txt", ".srt", ".vtt", ".textgrid", ".eaf")
@@ -50,8 +53,9 @@ def read_events(
 
     ``tiers`` are those of ELAN and Praat to read; all by default.
     """
-    files, events = {path: path.rpartition("/")[2]}, EventList()
-    if is_directory(path):
+    files = {file: file.rstrip("/").rpartition("/")[2] for file in expand_pattern(path)}
+    events = EventList()
+    if is_directory(path) and not _is_one_table(path):
         # Imported here, because the listing imports this package.
         from gblend.pipelines.media.listing import list_root
 
@@ -113,6 +117,11 @@ def read_events(
     return events
 
 
+def _is_one_table(folder: str) -> bool:
+    """Whether a folder has the parts of a table. In any other folder, a file's name may tell its video or its split."""
+    return any(is_table(folder) or part.partition for part in parquet_parts(folder))
+
+
 def _reasons(events: EventList) -> list[str]:
     """Return the notes that may tell why there is no event."""
     return [note for note in events.notes if not isinstance(note, ColumnsNote)]
@@ -130,7 +139,7 @@ def _remove_signatures(events: EventList) -> None:
 
 def _is_blank(path: str) -> bool:
     """Whether a file has no text, or an empty list of JSON."""
-    if (Store(path).size("") or 0) > 1024:
+    if is_directory(path) or (Store(path).size("") or 0) > 1024:
         return False
     return read_bytes(path).removeprefix(codecs.BOM_UTF8).strip() in (b"", b"[]")
 

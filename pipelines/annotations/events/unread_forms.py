@@ -4,6 +4,7 @@ import re
 
 from gblend.errors import InputError
 from gblend.storage.open_file import open_file
+from gblend.storage.table_parts import table_parts
 
 SNIFFED_BYTES = 1 << 16
 
@@ -44,7 +45,7 @@ UNREAD_FORMS = (
 
 def refuse_unread_form(path: str) -> None:
     """Raise `InputError` if a file that could not be read is one of `UNREAD_FORMS`."""
-    with open_file(path) as file:
+    with open_file(table_parts(path)[0].path) as file:
         start = file.read(SNIFFED_BYTES)
     for pattern, what in UNREAD_FORMS:
         if re.search(pattern, start):

@@ -9,7 +9,7 @@ import pyarrow.parquet as pq
 import pytest
 
 import gblend as gb
-from gblend.inference.inputs.clip_tables import sources_of_table
+from gblend.inference.inputs.clip_tables import read_clips, sources_of_table
 from gblend.pipelines.annotations.user_table import unlabelled_cells
 from gblend.pipelines.media.root import MediaRoot
 from gblend.storage.files import Store
@@ -33,7 +33,9 @@ def test_columns_of_bytes_and_tensors_are_ignored_and_a_uuid_may_be_the_id(photo
 def audio_of(video, others, root):
     for name in (video, *others):
         Store(root).put(name, b"x")
-    (source,) = sources_of_table(unlabelled_cells(pa.table({"path": [video]}), what="x"), MediaRoot(url=root), what="x")
+    media = MediaRoot(url=root)
+    clips = read_clips(unlabelled_cells(pa.table({"path": [video]}), what="x"), media, sources=["x"])
+    (source,) = sources_of_table(clips, media)
     return source.audio and source.audio.uri
 
 

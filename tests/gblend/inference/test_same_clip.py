@@ -91,7 +91,7 @@ def test_a_clip_has_the_same_probabilities_in_every_form(made, tmp_path, clip, f
 
 @pytest.mark.parametrize(
     ("row", "problem"),
-    [("a.mkv,1,2,3", "line 3"), (",1", "path is empty"), ("/a.mkv,1", "is not below"), ("a.mkv,x", "'x'")],
+    [("a.mkv,1,2,3", "line 3"), (",1", "path is empty"), ("/a.mkv,1", "name its root"), ("a.mkv,x", "'x'")],
 )
 def test_no_row_of_a_table_is_dropped(made, tmp_path, row, problem):
     (tmp_path / "clips.csv").write_text(f"path,start\n1.mkv,0\n{row}\n2.mkv,0\n")
