@@ -1,5 +1,6 @@
 """Media files of two classes that a logistic regression on small encoders tells apart, and such models."""
 
+import logging
 from pathlib import Path
 
 import numpy as np
@@ -68,3 +69,11 @@ def alarm_model(root: Path, encoder: str, **options) -> gb.Run:
     data = gb.preprocess(gb.Manifest.from_folder(root / "media"), out=root / "data", modalities=["waveform"])
     data = data.embed(encoder, name="acoustic", **options)
     return gb.fit(data, "features", method="linear", out=root / "run", compute=HERE)
+
+
+class WarningColours(Colours):
+    """It logs a warning for every batch."""
+
+    def forward(self, images):
+        logging.getLogger("gblend.custom").warning("the encoder warns")
+        return super().forward(images)

@@ -1,5 +1,7 @@
 """Which tasks decode for the GPUs of a cluster, and where."""
 
+from functools import partial
+
 import pyarrow as pa
 import pytest
 import ray
@@ -13,6 +15,8 @@ from gblend.pipelines.media.root import MediaRoot
 from gblend.pipelines.ray_rows import MAX_ATTEMPTS, count_attempts
 from gblend.workers.actor_pool import spread_rows
 from tests.support.cases import examples
+from tests.support.media import steady, write_media
+from tests.support.small_classifiers import photo_model
 
 
 def source(name: str, *, root: str = "/videos", start_s: float | None = None, length_s: float = 10.0) -> Source:
@@ -90,3 +94,15 @@ def test_files_whose_attempts_never_end_are_named(ray_session):
     ray.get([attempts.begin.remote("0", None) for _ in range(MAX_ATTEMPTS)])
     with pytest.raises(JobError, match=r"died 4 times.* one of a\.mp4, b\.mp4$"), attempt_files(attempts, "0", sources):
         pass
+
+
+@pytest.mark.release
+def test_the_warnings_of_actors_reach_the_driver_once(ray_session, tmp_path, monkeypatch, lines):
+    run = photo_model(tmp_path, "tests.support.small_classifiers:WarningColours")
+    monkeypatch.setenv("RAY_ADDRESS", ray.get_runtime_context().gcs_address)
+    video = write_media(tmp_path / "a.mkv", pts_s=steady(2, 2))
+    for predict in (partial(run.write_predictions, out=tmp_path / "out"), run.detect_events):
+        lines.clear()
+        predict([video, video])
+        assert "engine of predict: Ray Data" in lines
+        assert lines.count("the encoder warns") == 1
