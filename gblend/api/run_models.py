@@ -6,6 +6,7 @@ from dataclasses import fields, replace
 from typing import Any, Literal, Self
 
 from gblend.config import TrainConfig
+from gblend.config.versions import rules_to_repeat
 from gblend.inference.computing import computing
 from gblend.inference.file_prediction import decode_job
 from gblend.inference.loaded_model import LoadedModel
@@ -31,10 +32,10 @@ class RunModels:
 
     @property
     def config(self) -> TrainConfig:
-        """The settings that the run was trained with."""
-        stored = self._finished.config
+        """The settings that the run was trained with. Rules that its release had no flag for have today's values."""
         known = {item.name for item in fields(TrainConfig)}
-        return TrainConfig(name="").with_settings({name: value for name, value in stored.items() if name in known})
+        settings = {name: value for name, value in self._finished.config.items() if name in known}
+        return TrainConfig(name="").with_settings(settings).with_settings(rules_to_repeat(self._finished.config))
 
     def close(self) -> None:
         """End the child processes, and free the model and its encoders. A later prediction loads them again."""

@@ -120,13 +120,12 @@ def former_rules(version: int) -> dict[str, Any]:
 
 
 def rules_to_repeat(stored: Settings) -> dict[str, Any]:
-    """Return the rules for new work with the settings of stored work: today's, unless a flag has chosen others.
-
-    ``stored`` is not upgraded.
-    """
+    """Return the rules for new work with the settings of stored work: today's, unless a flag has chosen others."""
     defaults = flatten_settings(with_defaults({}))
-    chosen = flatten_settings(stored)
-    return {name: defaults[name] if name in RULES_WITHOUT_FLAG else chosen.get(name, defaults[name]) for name in RULES}
+    values = defaults | flatten_settings(stored)
+    former = former_rules(version_of(stored))
+    chosen = [name for name in RULES if name not in RULES_WITHOUT_FLAG and values[name] != former.get(name)]
+    return {name: values[name] if name in chosen else defaults[name] for name in RULES}
 
 
 def former_model(version: int, *, recipe: str) -> dict[str, Any]:

@@ -41,7 +41,9 @@ class PredictionDirectory:
     def __init__(
         self, path: str, trained: TrainedNetwork, views: Views, *, clips: int, max_error_rate: float | None
     ) -> None:
-        self.path, self.store, self.clips = path, Store(path), clips
+        self.path = path
+        self.store = Store(path)
+        self.clips = clips
         model = json.dumps([checksum_of(trained.model), trained.inputs.to_json()]).encode()
         settings = {
             "model_sha256": sha256(model).hexdigest(),
@@ -55,11 +57,14 @@ class PredictionDirectory:
             raise InputError(f"{path} exists, and `gblend predict` did not make it; choose a new directory for --out")
         code = checksum_of_model_code(trained.config, trained.result.method)
         new = {**settings, "precision": trained.precision, "format": FORMAT, **({"code_sha256": code} if code else {})}
-        stored = read_object(f"{path}/{SETTINGS_FILE}") if self.parts else new
+        stand_in = list(trained.model.stand_in_without)
+        stored = read_object(f"{path}/{SETTINGS_FILE}") if self.parts else {**new, "stand_in_without": stand_in}
         if not settings.items() <= stored.items():
             raise self.refusal("another model, or with other --clips or --crops")
         if stored.get("code_sha256", code) != code:  # Releases up to 0.7.0 stored none.
             raise self.refusal("this model from before its code was edited")
+        if stored.get("stand_in_without", stand_in) != stand_in:  # Releases up to 0.8.0 stored none.
+            raise self.refusal("this model with another --stand-in")
         rules = upgrade_directory(stored)
         if rules["precision"] != trained.precision:
             raise self.refusal(f"this model with --precision {rules['precision']}")

@@ -250,6 +250,7 @@ def test_work_of_release_0_8_0_keeps_its_stand_in_and_refuses_another(exclusive_
     for run in comparison.runs:
         assert result_of(run.path).without["c"]["test"]["fused"].value < 0.85
         assert "--stand-in always" in " ".join(changed_flags(read_run(run.path).config))
+    assert comparison.runs[0].config.stand_in == "if-better"  # New work with its settings gets today's rule.
     with pytest.raises(gb.InputError, match=r"stand_in is never, and an earlier release .* with always"):
         compare(INTERACTION.with_settings({"stand_in": "never"}))
 
@@ -347,6 +348,17 @@ def test_a_video_without_audio_gets_the_head_of_rgb_or_else_a_note(videos, tmp_p
     assert predictions["equal"].top(len(CLASSES)) == predictions["equal"].top(len(CLASSES), by="rgb")
     assert predictions["equal"].note_kinds == ("without-audio",)
     assert "hardly been trained without waveform" in predictions["naive"].note
+
+
+def test_stored_predictions_are_not_kept_for_the_same_weights_with_another_stand_in(videos, tmp_path):
+    path = write_media(tmp_path / "silent.mkv", pts_s=steady(0.4), image=lambda _: image(RED))
+    config = both_encoders(tmp_path, "siglip")
+    for setting in ("always", "never"):
+        gb.fit(videos, replace(config, stand_in=setting), out=tmp_path / setting, compute=HERE)
+    with gb.load_run(tmp_path / "always") as run:
+        run.write_predictions([path], out=tmp_path / "rows.parquet")
+    with gb.load_run(tmp_path / "never") as run, pytest.raises(gb.InputError, match="another --stand-in"):
+        run.write_predictions([path], out=tmp_path / "rows.parquet")
 
 
 def test_windows_suit_the_encoders_unless_the_user_chooses_them(videos, tmp_path):
