@@ -1,0 +1,94 @@
+"""The guide on GRID runs as it is printed, on generated sentences whose letter is a motion and a tone."""
+
+import os
+import re
+import runpy
+import shlex
+import sys
+from pathlib import Path
+
+import av
+import numpy as np
+import pandas as pd
+import pytest
+
+import gblend as gb
+from gblend.jobs.cli import main
+from gblend.runs.finished_runs import read_run
+from tests.support.commands import commands_in
+from tests.support.paths import ROOT
+
+SCRIPT = runpy.run_path(str(ROOT / "examples/grid_letters.py"))
+LINES = "\n".join(re.findall(r"```sh\n(.*?)```", (ROOT / "docs/guides/grid.md").read_text(), flags=re.DOTALL))
+
+RATE_HZ = 44100
+TONES_HZ = {"a": 500, "b": 3000}
+
+
+def write_sentence(name, letter, rng):
+    """Write 16 frames in the format of the corpus. The letter lasts from frame 6 to 12, so its clip begins at 3."""
+    texture = np.kron(rng.integers(256, size=(8, 8, 3)), np.ones((12, 12, 1))).astype(np.uint8)
+    times_s = np.arange(16 * RATE_HZ // 25) / RATE_HZ
+    tone = np.sin(2 * np.pi * TONES_HZ[letter] * times_s) * ((times_s >= 6 / 25) & (times_s < 12 / 25))
+    samples = (8000 * tone + rng.normal(0, 100, len(tone))).astype(np.int16)
+    with av.open(f"s1/{name}.mpg", "w") as file:
+        video = file.add_stream("mpeg1video", 25, width=360, height=288)
+        audio = file.add_stream("mp2", RATE_HZ, layout="mono")
+        for number in range(16):
+            frame = np.zeros((288, 360, 3), np.uint8)
+            frame[168:264, 112:208] = np.roll(texture, 4 * number, axis=int(letter == "a"))
+            file.mux(video.encode(av.VideoFrame.from_ndarray(frame, "rgb24")))
+        block = av.AudioFrame.from_ndarray(samples[None], "s16", "mono")
+        block.sample_rate = RATE_HZ
+        block.pts = 0
+        file.mux([*video.encode(), *audio.encode(block), *audio.encode()])
+    words = ["0 1000 sil", "1000 2000 lay", "2000 3000 sp", "3000 4000 red", "4000 6000 at", f"6000 12000 {letter}"]
+    Path(f"alignments/s1/{name}.align").write_text("\n".join([*words, "12000 14000 two", "14000 16000 now", ""]))
+
+
+@pytest.fixture
+def download(tmp_path, monkeypatch):
+    monkeypatch.chdir(tmp_path)
+    os.makedirs("s1")
+    os.makedirs("alignments/s1")
+
+
+@pytest.mark.usefixtures("download")
+def test_a_clip_has_the_mouth_and_the_letter_at_its_center():
+    write_sentence("one", "b", np.random.default_rng(0))
+    assert SCRIPT["find_letter"](Path("alignments/s1/one.align")) == ("b", 3)
+    frames, audio = SCRIPT["read_clip"](Path("s1/one.mpg"), 3)
+    assert frames.shape == (12, 96, 96, 3)
+    assert min(frames.mean(axis=(0, 1, 3)).min(), frames.mean(axis=(0, 2, 3)).min()) > 50  # No row or column is black.
+    assert np.flatnonzero(audio.reshape(12, 640).std(axis=1) > 0.12).tolist() == [3, 4, 5, 6, 7, 8]
+
+
+@pytest.mark.parametrize("snr_db", [-7, 10])
+def test_the_noise_has_its_level(snr_db):
+    speech = np.sin(np.arange(200_000))[None]
+    speech_fraction = np.corrcoef(SCRIPT["add_noise"](speech, snr_db, seed=0), speech)[0, 1] ** 2
+    assert 10 * np.log10(speech_fraction / (1 - speech_fraction)) == pytest.approx(snr_db, abs=0.2)
+
+
+@pytest.mark.slow
+@pytest.mark.in_process
+@pytest.mark.usefixtures("download")
+def test_the_guide_leads_from_the_download_to_predictions_and_every_head_learns(tmp_path, monkeypatch, capsys):
+    rng = np.random.default_rng(0)
+    for number in range(50):
+        write_sentence(f"s{number}" if number else "lgwazp", "ab"[number % 2], rng)
+    monkeypatch.setattr(sys, "argv", shlex.split(re.search(r"^python (.*)", LINES, flags=re.MULTILINE)[1]))
+    SCRIPT["main"]()
+    assert pd.read_csv("videos.csv").value_counts(["label", "fold"]).tolist() == [5] * 10
+
+    # The submitted commands run here too, and would refuse the finished work if their settings differed.
+    for command in commands_in(LINES.replace("$PWD", str(tmp_path))):
+        assert main(command) == 0, capsys.readouterr().err
+
+    accuracies = {}
+    for run in gb.load_comparison("comparison").runs:
+        for head, score in read_run(run.path).result.scores["test"].items():
+            accuracies.setdefault((run.method, head), []).append(score.value)
+    assert [len(by_fold) for by_fold in accuracies.values()] == [5] * 9
+    assert {name: by_fold for name, by_fold in accuracies.items() if np.mean(by_fold) < 0.8} == {}
+    assert pd.read_parquet("predictions.parquet")["label"].tolist() == ["a"] * 25
