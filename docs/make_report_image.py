@@ -1,4 +1,4 @@
-"""Make the README's image of a report: ``python -m docs.make_report_image OUT``. It needs Chromium.
+"""Make the manual's image of a report: ``python -m docs.make_report_image OUT``. It needs Chromium.
 
 The demo's games are not ours to publish, so `auto` runs on rendered clips of a ball. One clip of each class is put
 into the folder of another, for the report to find.

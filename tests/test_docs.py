@@ -22,6 +22,7 @@ PAGES = (
     "clusters",
     "training",
     "tuning",
+    "results",
     "guides/large-datasets",
 )
 """Those with commands, except for the pages that tests/test_guides.py runs."""
