@@ -101,7 +101,7 @@ def mismatch_text(subject: str, value: str | None, expected: str, remedy: str) -
     return f"{node_name()} differs from the driver in {subject}: it has {value}, and the driver {expected}; {remedy}"
 
 
-def _unusable_text(subject: str, error: Exception, remedy: str) -> str:
+def _unusable_text(subject: str, error: Exception | str, remedy: str) -> str:
     return f"{node_name()} cannot use {subject} ({' '.join(str(error).split()) or type(error).__name__}); {remedy}"
 
 
