@@ -91,7 +91,7 @@ def spread_rows(
     """Yield the result for each row, as soon as it is ready.
 
     Closing the generator ends the workers. ``worker`` is the class of the actors, each of which is called with a row
-    and returns a result row. ``make_arguments`` gets the device of the actors and the actor that counts attempts
+    and returns or yields result rows. ``make_arguments`` gets the actors' device and the actor that counts attempts
     (`gblend.pipelines.ray_rows.attempt_row`), and returns the arguments of ``worker``. The device auto takes GPUs if
     the cluster has some, or can add some; with ``accelerator_type``, it must have such GPUs. Each node must meet the
     ``expectations``, besides those of every job.
@@ -113,7 +113,9 @@ def spread_rows(
     attempts = count_attempts()
     arguments = make_arguments("cuda" if on_gpus else "cpu", attempts)
     selector = None if on_gpus else cpu_nodes_only()
-    results = make_rows(rows, label_selector=selector).flat_map(
+    dataset = make_rows(rows, label_selector=selector)
+    dataset.context.target_max_block_size = 1  # Otherwise an actor would collect the results of a row until it ends.
+    results = dataset.flat_map(
         checked_actor(worker, *arguments, expectations=[*expect_job(), *expectations]),
         compute=actor_pool(places, most=min(max(places, most), len(rows))),
         num_gpus=1 if on_gpus else None,  # Ray Data adds a CPU.

@@ -14,7 +14,7 @@ from contextlib import closing
 from dataclasses import asdict, dataclass, replace
 from functools import partial
 from hashlib import sha256
-from itertools import islice
+from itertools import groupby, islice
 from typing import Any, Literal
 
 import cv2
@@ -35,8 +35,9 @@ from gblend.inference.parquet.directory import PredictionDirectory, count_reason
 from gblend.inference.parquet.kept_rows import LIMITS_KEY, keys_metadata, match_parts, update_part
 from gblend.inference.prediction import Prediction
 from gblend.pipelines.decoding.clip_types import DecodeJob
+from gblend.pipelines.decoding.downloads import keep_download
 from gblend.pipelines.manifest import CheckedManifest
-from gblend.pipelines.shards.plan import largest_first, plan_shards, shard_index
+from gblend.pipelines.shards.plan import group_by_source, largest_first, plan_shards, shard_index
 from gblend.process.durations import Step
 from gblend.runs.trained_network import TrainedNetwork
 from gblend.schemas.layout import shard_name
@@ -65,6 +66,17 @@ class Part:
     """Positions of the clips among all."""
     clips: list[Clip]
 
+    @property
+    def first_source(self) -> Source:
+        """The source of the first clip. A file that is divided over several parts is the only one in each."""
+        return self.clips[0].source
+
+
+def by_download(parts: Iterable[Part]) -> Iterator[list[Part]]:
+    """Group the consecutive parts of a remote file. Any other part is a group of its own."""
+    groups = groupby(parts, lambda part: part.first_source.entry if part.first_source.is_remote else part.name)
+    return ([*group] for _, group in groups)
+
 
 @dataclass(frozen=True, kw_only=True, slots=True)
 class PartWriter:
@@ -82,9 +94,11 @@ class PartWriter:
             sources = [clip.source for part in parts for clip in part.clips]
             yield from predict_by_download(sources, partial(predict_on_gpu, **options))
             return
-        for part in parts:
-            sources = [clip.source for clip in part.clips]
-            yield from predict_by_download(sources, partial(predict_files, looks_ahead=True, **options))
+        for group in by_download(parts):
+            with keep_download(group[0].first_source.entry):
+                for part in group:
+                    sources = [clip.source for clip in part.clips]
+                    yield from predict_by_download(sources, partial(predict_files, looks_ahead=True, **options))
 
     def table(self, part: Part, predictions: Sequence[Prediction]) -> pa.Table:
         """Return the rows of a part."""
@@ -105,7 +119,7 @@ class PartWriter:
 def plan_parts(clips: Sequence[Clip], *, held: np.ndarray, taken: Iterable[str]) -> list[Part]:
     """Divide the clips that are not ``held`` into parts, the largest first. ``taken`` are the names of existing ones.
 
-    The segments of a file stay together, so it is decoded once.
+    The segments of a short file stay together. The parts of a long remote file are consecutive, to share its download.
     """
     sources = [clip.source for clip in clips]
     columns = {
@@ -113,9 +127,13 @@ def plan_parts(clips: Sequence[Clip], *, held: np.ndarray, taken: Iterable[str])
         "split": pa.repeat("test", len(sources)),
         **{name: pa.array([getattr(each, name) for each in sources], pa.float64()) for name in ("start_s", "end_s")},
     }
-    manifest, parts = CheckedManifest(table=pa.table(columns), tasks=()), []
+    manifest = CheckedManifest(table=pa.table(columns), tasks=())
     shards = [shard_name("test", int(name.split("-")[1])) for name in taken]
-    for plan in largest_first(plan_shards(manifest, held=held, taken=shards), manifest):
+    plans = largest_first(plan_shards(manifest, held=held, taken=shards), manifest)
+    if any(source.is_remote for source in sources):
+        plans = [plan for group in group_by_source(plans, manifest).values() for plan in group]
+    parts = []
+    for plan in plans:
         rows = sorted(plan.positions.tolist())
         # A worker of a killed job may still write a part of this number.
         checksum = sha256(repr([(row, clips[row].key) for row in rows]).encode()).hexdigest()[:16]
@@ -259,9 +277,9 @@ def _write_in_actors(
     def arguments(device: Literal["cpu", "cuda"], attempts: Any) -> tuple[Any, ...]:
         return replace(writer, model=LoadedModel(writer.model.trained, device=device)), attempts, claim_of(writer.out)
 
-    rows = [{"at": at, "part": pickle.dumps(part)} for at, part in enumerate(parts)]
-    first = parts[0].clips[0].source
-    expected = expect_prediction(writer.model.trained, first.entry)
+    rows = [{"parts": pickle.dumps(group)} for group in by_download(parts)]
+    by_name = {part.name: part for part in parts}
+    expected = expect_prediction(writer.model.trained, parts[0].first_source.entry)
     device = writer.model.device
     results = spread_rows(
         rows, PredictPart, arguments, device=device, accelerator_type=accelerator_type, expectations=expected
@@ -269,8 +287,8 @@ def _write_in_actors(
     with closing(results):
         for row in log_warnings(results):
             if row["error"]:
-                raise JobError(f"{parts[row['at']].name} could not be predicted: {row['error']}")
-            yield parts[row["at"]], Counter(json.loads(row["reasons"]))
+                raise JobError(f"{row['name']} could not be predicted: {row['error']}")
+            yield by_name[row["name"]], Counter(json.loads(row["reasons"]))
 
 
 class PredictPart:
@@ -280,9 +298,18 @@ class PredictPart:
         self.writer, self.attempts, self.claim = writer, attempts, claim
         cv2.setNumThreads(1)  # Ray assigns the cores.
 
-    def __call__(self, row: dict[str, Any]) -> dict[str, Any]:
-        """Write one part, and return the numbers of its failed clips, or an error."""
-        return with_warnings(self._write, row)
+    def __call__(self, row: dict[str, Any]) -> Iterator[dict[str, Any]]:
+        """Write a group of `by_download`, and yield for each part the numbers of its failed clips, or an error."""
+        import ray
+
+        parts = pickle.loads(row["parts"])
+        with keep_download(parts[0].first_source.entry):
+            for part in parts:
+                result = with_warnings(self._write, {"part": part})
+                if len(parts) > 1 and not result["error"]:
+                    # A death at a later part repeats the row, and must not count against this part.
+                    ray.get(self.attempts.forget.remote(part.name))
+                yield result
 
     def _write(self, row: dict[str, Any]) -> dict[str, Any]:
         from gblend.pipelines.ray_rows import attempt_row, require_same_media
@@ -290,10 +317,10 @@ class PredictPart:
 
         reasons = Counter[str]()
         problem = ""
-        part = pickle.loads(row["part"])
+        part = row["part"]
         try:
             require_same_media(self.attempts, media := local_digests(part.clips))
-            with attempt_row(self.attempts, str(row["at"]), claim=self.claim):
+            with attempt_row(self.attempts, part.name, claim=self.claim):
                 try:
                     table = self.writer.table(part, [*self.writer.predict([part])])
                     if count_reasons(table):  # The node may have lost a mount meanwhile.
@@ -303,4 +330,4 @@ class PredictPart:
                     raise JobError(f"{error} (on {node_name()})") from error
         except Exception as error:
             problem = str(error) if isinstance(error, ValueError | GblendError) else f"{type(error).__name__}: {error}"
-        return {"at": row["at"], "reasons": json.dumps(reasons), "error": problem}
+        return {"name": part.name, "reasons": json.dumps(reasons), "error": problem}

@@ -6,6 +6,7 @@ from http.server import SimpleHTTPRequestHandler, ThreadingHTTPServer
 
 import pandas as pd
 import pytest
+import ray
 
 import gblend as gb
 from tests.support.media import steady, write_media
@@ -104,3 +105,21 @@ def test_a_remote_video_is_downloaded_once_for_rows_that_alternate(run, tmp_path
     for table in (listed.to_arrow(), written.to_arrow()):
         assert table["label"].to_pylist() == ["red", "blue"] * 4
         assert table["probability"].to_pylist() == pytest.approx(expected, rel=0, abs=0 if device == "cpu" else 1e-3)
+
+
+@pytest.mark.parametrize("on_cluster", [False, pytest.param(True, marks=pytest.mark.release)])
+def test_the_parts_of_a_long_remote_video_share_a_download(run, tmp_path, server, monkeypatch, request, on_cluster):
+    if on_cluster:
+        request.getfixturevalue("ray_session")
+        monkeypatch.setenv("RAY_ADDRESS", ray.get_runtime_context().gcs_address)
+    for name, color in (("a", RED), ("b", BLUE)):
+        write_media(tmp_path / f"{name}.mkv", pts_s=steady(115, 1), image=lambda at, color=color: image(color, seed=at))
+    rows = [{"path": f"{name}.mkv", "start": start, "end": end} for start, end in ((0, 60), (60, 115)) for name in "ab"]
+    url, downloads = server
+    for expected in (2, 3):  # The second job resumes without one part.
+        written = run.write_predictions(rows, videos=url, views=1, out=tmp_path / "out")
+        assert written.to_arrow()["label"].to_pylist() == ["red", "blue"] * 2
+        assert downloads.count("/a.mkv") + downloads.count("/b.mkv") == expected
+        parts = sorted((tmp_path / "out").glob("*.parquet"))
+        assert len(parts) == 4
+        parts[0].unlink()
