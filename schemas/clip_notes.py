@@ -4,10 +4,10 @@ from dataclasses import dataclass
 from typing import Literal
 
 ClipNoteKind = Literal[
-    "no-stream", "other-tracks", "damaged-packets", "breaks-off", "cut-at-end", "audio-file", "other"
+    "no-stream", "other-tracks", "damaged-packets", "breaks-off", "lost-stream", "cut-at-end", "audio-file", "other"
 ]
-"""``breaks-off``: the file is truncated. ``cut-at-end``: the span goes on after the file's end. ``other``: no code
-tells these notes apart."""
+"""``breaks-off``: the file is truncated. ``lost-stream``: the file has video or audio that cannot be used.
+``cut-at-end``: the span goes on after the file's end. ``other``: no code tells these notes apart."""
 
 
 @dataclass(frozen=True, kw_only=True, slots=True)

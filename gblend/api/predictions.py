@@ -27,7 +27,7 @@ class Predictions(TabularList[Prediction]):
         """Return a row for each file, with its label, the probability, and the error if there is one.
 
         A multi-label task adds ``labels``, with all predicted classes, and a column ``probability.CLASS`` for each.
-        If some file is damaged or was repaired, the last column is ``note``.
+        If some file is damaged, the last column is ``note``.
         """
         schema = pa.schema({"file": TEXT, **clip_columns(self), "label": TEXT, "probability": NUMBER, "error": TEXT})
         columns = {field.name: pa.array([getattr(each, field.name) for each in self], field.type) for field in schema}

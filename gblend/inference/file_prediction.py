@@ -219,7 +219,7 @@ def describe_prediction(
             "no-speech": is_speechless,
             **dict.fromkeys(of_audio, True),
             "needs-modality": bool(needed),
-            "damaged": not of_decoding.isdisjoint({"breaks-off", "damaged-packets"}),
+            "damaged": not of_decoding.isdisjoint({"breaks-off", "damaged-packets", "lost-stream"}),
             "repaired": "other" in of_decoding,
         },
         duration_s=decoded.presence["duration_s"] if isinstance(decoded, EncodedClip) else decoded.cut.duration_s,

@@ -57,11 +57,11 @@ def prediction_rows(predictions: Sequence[Prediction]) -> list[list[Any]]:
 
 
 def needs_note_column(predictions: Sequence[Prediction]) -> bool:
-    """Whether some file is damaged or was repaired.
+    """Whether some file is damaged.
 
     Tables of intact files have no such column, because programs may take all but the last one for the classes.
     """
-    return any(kind in ("damaged", "repaired") for each in predictions for kind in each.note_kinds)
+    return any("damaged" in each.note_kinds for each in predictions)
 
 
 def clip_columns(predictions: Sequence[Prediction]) -> dict[str, pa.DataType]:

@@ -45,7 +45,7 @@ class Prediction:
     note_kinds: tuple[NoteKind, ...] = ()
     """What `note` reports, for programs: the clip is longer than the training clips, nobody speaks in it, the audio of
     a video is silent, a video is predicted without audio, the clip lacks a modality that the fused head needs, the file
-    is truncated or has undecodable packets, or decoding has repaired or left out something else, such as a gap."""
+    is truncated or has unusable packets or streams, or decoding has repaired or left out something else."""
     predict_by: str = ""
     """The head or predictor whose prediction counts."""
     outputs: Mapping[str, np.ndarray] = field(default_factory=dict)

@@ -300,7 +300,7 @@ class ClipBuilder:
                 yield ClipNote(kind="damaged-packets", what=f"damaged {medium} packets skipped", amount=count)
         if self.breaks_off:
             yield ClipNote(kind="breaks-off", what="the file cannot be read to its end")
-        yield from (ClipNote(what=lost) for lost in self._lost_media)
+        yield from (ClipNote(kind="lost-stream", what=lost) for lost in self._lost_media)
         if self.late_frames:
             yield ClipNote(what="frames dropped because time stamps run backwards", amount=self.late_frames)
         if self.video is not None and (repeated := self.video.repeated):

@@ -73,7 +73,8 @@ def choose_track(container: Any, medium: Medium, *, tries: bool, max_pixels: int
     decodable = [stream for stream in tracks if stream.codec_context is not None]
     notes = []
     if lacking := len(tracks) - len(decodable):
-        notes.append(ClipNote(what=f"{medium} tracks left out because FFmpeg has no decoder", amount=lacking))
+        what = f"{medium} tracks left out because FFmpeg has no decoder"
+        notes.append(ClipNote(kind="other" if decodable else "lost-stream", what=what, amount=lacking))
     if len(decodable) < 2 or (not tries and decodable[0] is tracks[0]):
         return TrackChoice(index=decodable[0].index if decodable else None, notes=tuple(notes))
     notes.append(ClipNote(kind="other-tracks", what=f"other {medium} tracks left out", amount=len(decodable) - 1))

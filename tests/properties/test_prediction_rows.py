@@ -134,3 +134,11 @@ def test_the_csv_of_intact_files_ends_with_the_error(run, root, tmp_path, capsys
     rows = pd.read_csv(tmp_path / "out.csv")
     assert [*rows] == ["file", "class", "chord", "note", "error"]
     assert json.loads(capsys.readouterr().out)["failed"] == rows["error"].count() == 4
+
+
+@pytest.mark.parametrize(("frames", "note"), [(FPS, "audio left out"), (1, "video left out")])
+def test_a_lost_stream_adds_the_column_of_notes_and_longer_audio_does_not(run, root, tmp_path, frames, note):
+    file = write_media(tmp_path / "a.mkv", pts_s=steady(1, FPS)[:frames], waveform=tone(300, seconds=4))
+    assert note in run.predict(file)[0].note
+    assert main(["predict", run.path, str(file), str(root / "whole.mkv"), "--out", str(tmp_path / "out.csv")]) == 0
+    assert pd.read_csv(tmp_path / "out.csv").columns[-1] == ("note_" if frames == 1 else "error")
