@@ -54,7 +54,7 @@ class EventEvaluation:
     """The JSON file with the scores; empty if the run directory is read-only and no other file was named."""
     scores: dict[str, Any]
     """The JSON contents: ``average_precision`` by class and overlap, ``right_seconds``, the detected ``events``,
-    and ``notes`` on videos that the model has trained on."""
+    and ``notes`` on videos that the model has trained on, that are damaged, or that have parts without a prediction."""
     summary: str
     """Which videos were scored, and the fraction of their seconds that is right."""
 
@@ -188,7 +188,7 @@ def evaluate_events(
         "split": split if has_splits else None,
         "every_s": stride_s,
         "rules": asdict(rules),
-        "notes": _leak_notes(run, media, list(lengths_s)),
+        "notes": [*_leak_notes(run, media, list(lengths_s)), *_video_notes(curves)],
     }
     for note in scores["notes"]:
         logging.getLogger(RESULT).warning(note)
@@ -216,6 +216,15 @@ def _leak_notes(run: str, media: MediaRoot, uris: Sequence[str]) -> list[str]:
     """Return notes on the scored videos that the run or its sources have trained on."""
     leaks = file_leaks(run, ScoredClips(clip_ids=uris, uris=uris, digests=media.digests(uris)))
     return [leaks.note, *leaks.doubts] if leaks.note else list(leaks.doubts)
+
+
+def _video_notes(curves: Mapping[str, Curves]) -> list[str]:
+    """Return each note of the predicted videos once, with the videos that have it."""
+    paths_by_note = defaultdict[str, list[str]](list)
+    for path in sorted(curves):
+        for note in curves[path].notes:
+            paths_by_note[note].append(path)
+    return [f"{shorten(paths)}: {note}" for note, paths in paths_by_note.items()]
 
 
 def find_classes(labels: Sequence[str], tasks: Mapping[str, Task]) -> dict[str, tuple[str, str]]:

@@ -24,13 +24,18 @@ LOW = np.array([0, 1, 1, 0], np.float32)
 
 
 @pytest.fixture
-def evaluate(tmp_path, monkeypatch):
+def notes():
+    return ()
+
+
+@pytest.fixture
+def evaluate(tmp_path, monkeypatch, notes):
     def prediction(sources, *_, **__):
         size = np.array([[1, 0]] * 4, np.float32)
         probabilities = {"tone": np.stack([LOW, LOW * 0, LOW * 0], axis=1), "size": size}
         for source in sources:
             curves = Curves(
-                file=source.name, length_s=4.0, every_s=1.0, tasks=TASKS, probabilities=probabilities, notes=()
+                file=source.name, length_s=4.0, every_s=1.0, tasks=TASKS, probabilities=probabilities, notes=notes
             )
             yield source, SimpleNamespace(curves=curves)
 
@@ -119,3 +124,9 @@ def test_steps_need_a_length_also_if_rules_were_chosen_before(evaluate):
     evaluate(rows)
     with pytest.raises(ValueError, match="stride_s must be a positive number of seconds, got 0"):
         evaluate(rows, every=0.0)
+
+
+@pytest.mark.parametrize("notes", [("the file cannot be read to its end",)])
+def test_the_scores_name_damaged_videos(evaluate, notes):
+    scores = evaluate("file,split,start,end,label\na.mp4,test,1,3,low\nb.mp4,test,1,3,low\n")
+    assert f"a.mp4, b.mp4: {notes[0]}" in scores["notes"]
