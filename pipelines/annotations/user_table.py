@@ -238,7 +238,7 @@ def to_annotations(
     """Check and convert the cells of the tables ``sources``, for a manifest or for a prediction."""
     if columns.lacks_split:
         raise InputError(columns.lacks_split)
-    if is_table(videos) and cells.num_rows:
+    if is_table(videos) and columns.tasks and cells.num_rows:  # A prediction has no tasks, and keeps every row.
         cells = without_steps(cells)
     rows = AnnotationRows([cells], sources=sources, bad=bad, bad_rows=bad_rows)
     table, notes = check_cells(rows, columns, videos=videos)
@@ -287,7 +287,7 @@ def check_cells(rows: AnnotationRows, columns: Columns, *, videos: str = "") -> 
         "start_s": start_s,
         "end_s": end_s,
         "length_s": length_s,
-        "clip_id": path if is_table(videos) else empty_to_null(rows["id"]),
+        "clip_id": path if is_table(videos) and columns.tasks else empty_to_null(rows["id"]),
         "group": empty_to_null(rows["group"]),
         **{name: empty_to_null(rows[name]) for name in rows.cells.column_names if name.startswith(OWN_PREFIX)},
     }

@@ -129,3 +129,9 @@ def test_the_command_predicts_a_table_into_lines_and_into_parquet(run, tmp_path,
 
 def test_a_run_on_features_warms_up_without_media(run):
     assert run.warm_up() is run
+
+
+def test_repeated_rows_that_name_features_are_all_predicted(run, tmp_path):
+    names = [IDS[0], IDS[1], IDS[0]]
+    predictions = run.predict([{"path": name} for name in names], videos=saved(TABLE, tmp_path / "t.parquet"))
+    assert [(each.file, each.error) for each in predictions] == [(name, None) for name in names]
