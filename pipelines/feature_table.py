@@ -19,7 +19,7 @@ import numpy as np
 import pyarrow as pa
 from jaxtyping import Bool, Float32, Float64, Int
 
-from gblend.errors import InputError
+from gblend.errors import InputError, shorten
 from gblend.pipelines.annotations.column_names import TableColumns, find_table_columns
 from gblend.pipelines.annotations.table_files import MEDIA_INSIDE, TableFile, open_table, to_text
 from gblend.pipelines.decoding.clip_types import DecodeLimits
@@ -140,14 +140,17 @@ def _open_version(path: str, limits: DecodeLimits, version: str) -> "FeatureTabl
 
 
 class FeatureTable:
-    """The features of all clips in a table, given as path or URL.
+    """The features of all clips in a table, given as one or several paths or URLs.
 
     A table without features, or with several rows of a clip without an order, is a `ValueError`.
     """
 
-    def __init__(self, path: str, limits: DecodeLimits) -> None:
-        self.path, self._limits = path, limits
-        with open_table(path) as table:
+    def __init__(self, path: str | Sequence[str], limits: DecodeLimits) -> None:
+        paths = [path] if isinstance(path, str) else path
+        path = paths[0] if len(paths) == 1 else shorten(paths)
+        self.path = path
+        self._limits = limits
+        with open_table(*paths) as table:
             columns = find_table_columns(table.schema, what=path)
             if not columns.features:
                 raise InputError(

@@ -190,8 +190,8 @@ class _TableReader:
         return self._of_sources(self._sources(clips_of_manifest(table), media, is_matched=True), media)
 
     def _of_feature_files(self, paths: Sequence[str], *, has_ids: bool) -> Inputs:
-        if has_ids and len(paths) == 1:
-            features = FeatureTable(paths[0], self.limits)  # It may be larger than the memory.
+        if has_ids:
+            features = FeatureTable(paths, self.limits)  # It may be larger than the memory.
             return Inputs(features=clips_of_table(features, features.clips), total=len(features.clips))
         with open_table(*paths) as file:
             return self.of_table(file.read_all([name for name in file.schema.names if name]), MediaRoot(), paths[0])

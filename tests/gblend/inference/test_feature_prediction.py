@@ -135,3 +135,11 @@ def test_repeated_rows_that_name_features_are_all_predicted(run, tmp_path):
     names = [IDS[0], IDS[1], IDS[0]]
     predictions = run.predict([{"path": name} for name in names], videos=saved(TABLE, tmp_path / "t.parquet"))
     assert [(each.file, each.error) for each in predictions] == [(name, None) for name in names]
+
+
+def test_several_tables_of_features_are_read_in_batches(run, tmp_path, monkeypatch):
+    files = [saved(TABLE[:7], tmp_path / "a.parquet"), saved(TABLE[7:], tmp_path / "b.parquet")]
+    expected = run.predict(TABLE).to_arrow()
+    monkeypatch.delattr("gblend.pipelines.annotations.table_files.TableFile.read_all")
+    for given in (files, tmp_path / "*.parquet"):
+        assert run.predict(given).to_arrow() == expected
