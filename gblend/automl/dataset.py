@@ -25,6 +25,7 @@ from gblend.schemas.run import AUTO_FILE
 from gblend.storage.dataset_files import read_dataset_info, read_ledger
 from gblend.storage.files import Store, exists
 from gblend.storage.paths import absolute
+from gblend.storage.patterns import is_pattern
 
 logger = logging.getLogger(__name__)
 
@@ -32,6 +33,8 @@ logger = logging.getLogger(__name__)
 def root_of_table(path: str) -> str:
     """Return the folder of a table, or for one in a directory of `auto`, the root of that directory's files."""
     folder = os.path.dirname(path.rstrip("/")) or "."
+    if is_pattern(absolute(folder)):
+        raise InputError(f"{path} has wildcards in its folder; name the root of the media files with --videos")
     settings = f"{absolute(folder)}/{AUTO_FILE}"
     if Store(settings).is_web or not exists(settings):
         return folder

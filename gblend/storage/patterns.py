@@ -27,6 +27,16 @@ def has_wildcards(path: str) -> bool:
     return glob.has_magic(path.partition("://")[2].partition("/")[2])
 
 
+def is_pattern(path: str) -> bool:
+    """Whether a path has wildcards, and nothing has that very name. The matches are not listed."""
+    try:
+        return has_wildcards(path) and not _exists(path)
+    except StoreError as error:
+        if not is_refused(error):
+            raise
+        return False  # `expand_pattern` takes it for a file, too, and logs why.
+
+
 def expand_pattern(path: str) -> list[str]:
     """Return the sorted paths that fsspec finds for a pattern, or the path itself if it exists or nothing matches.
 

@@ -93,3 +93,10 @@ def test_manifests_with_other_classes_are_not_joined(videos, tmp_path):
         gb.Manifest.from_table([row], videos=videos, out=tmp_path / f"{name}.parquet")
     with pytest.raises(gb.InputError, match="has other classes"):
         gb.Manifest.load(tmp_path / "*.parquet", videos=videos)
+
+
+def test_auto_asks_for_the_root_of_tables_in_several_folders(tmp_path):
+    (tmp_path / "lists/a").mkdir(parents=True)
+    (tmp_path / "lists/a/clips.csv").write_text("path,label\na.mkv,x\nb.mkv,y\n")
+    with pytest.raises(gb.InputError, match=r"wildcards in its folder.*--videos"):
+        gb.auto(tmp_path / "lists/*/clips.csv", out=tmp_path / "out")
