@@ -24,7 +24,7 @@ from gblend.process.machine_limits import is_on_cluster
 from gblend.schemas.checks import require
 from gblend.storage.outputs import require_writable_file
 from gblend.storage.paths import absolute, require_suffix
-from gblend.storage.patterns import expand_pattern
+from gblend.storage.patterns import expand_pattern, is_pattern
 
 LIMITS = DecodeLimits()
 
@@ -102,7 +102,7 @@ def predict(
     """
     # Not at the top, so that `--help` responds at once.
     from gblend.detection.event_writer import EventWriter, event_format
-    from gblend.inference.inputs.sources import find_sources, require_used_rate
+    from gblend.inference.inputs.sources import expand_patterns, find_sources, require_used_rate
     from gblend.jobs.predict_output import print_events, print_predictions
 
     if not run and files:
@@ -148,7 +148,7 @@ def predict(
                 predictions, top=top, out=out and absolute(out), format=format, is_single=is_single
             )
     media = MediaRoot(follow_links=follow_links, frame_rate_hz=frame_rate)
-    sources, total = find_sources(given, media)
+    sources, total = find_sources(expand_patterns(given), media)
     require(0 < every < float("inf"), "stride_s", "a positive number of seconds", every)
     events_as = event_format(out, format, videos=total)
     refuse_unused(predict, "with --stride-s", top=top, clips=clips, crops=crops, videos=videos)
@@ -168,13 +168,16 @@ def predict(
 
 def _with_standard_input(files: tuple[str, ...]) -> Iterator[str]:
     for name in files:
-        yield from (line for line in map(str.rstrip, sys.stdin) if line not in ("", "-")) if name == "-" else [name]
+        if name == "-":
+            yield from (line for line in map(str.rstrip, sys.stdin) if line not in ("", "-"))
+        else:
+            yield from expand_pattern(name)
 
 
 def _is_one_clip(name: str) -> bool:
     from gblend.inference.inputs.sources import is_folder  # Not at the top, so that `--help` responds at once.
 
-    return name != "-" and not is_clip_table(name) and not is_folder(name) and expand_pattern(name) == [name]
+    return name != "-" and not is_clip_table(name) and not is_folder(name) and not is_pattern(name)
 
 
 def _is_parquet(out: str) -> bool:

@@ -54,10 +54,7 @@ def media_root(videos: PathLike | None, *, follow_links: bool, frame_rate: float
 
 def open_inputs(given: Any, trained: TrainedNetwork, media: MediaRoot, *, limits: DecodeLimits) -> Inputs:
     """Return the clips of any form that `Run.iter_predictions` takes. ``media`` has a URL if the user gave a root."""
-    if isinstance(given, str | os.PathLike):
-        given = [given]
-    if isinstance(given, list | tuple):
-        given = [*expand_patterns(given)]
+    given = expand_patterns(given)
     is_records = isinstance(given, list) and bool(given) and all(isinstance(row, Mapping) for row in given)
     reader = _TableReader(trained=trained, limits=limits)
     if isinstance(given, Manifest):

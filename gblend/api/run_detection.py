@@ -10,7 +10,7 @@ from gblend.api.prediction_inputs import media_root
 from gblend.api.predictions import with_logged_errors
 from gblend.api.run_models import RunModels
 from gblend.inference.file_prediction import LIMITS
-from gblend.inference.inputs.sources import find_sources
+from gblend.inference.inputs.sources import expand_patterns, find_sources
 from gblend.pipelines.decoding.clip_types import DecodeLimits
 from gblend.pipelines.media.root import MediaRoot
 from gblend.schemas.checks import require
@@ -91,7 +91,8 @@ class DetectionMixin(RunModels):
             require_writable_file(absolute(page))
         require_gpu_type(accelerator_type, device=device)
         require_device(device, may_be_remote=True)
-        sources, total = find_sources(files, MediaRoot(follow_links=follow_links, frame_rate_hz=frame_rate))
+        media = MediaRoot(follow_links=follow_links, frame_rate_hz=frame_rate)
+        sources, total = find_sources(expand_patterns(files), media)
         model, job = self._load(device, precision, data, limits, raft_weights)
         window_s(model.trained)  # Rejects runs that read whole texts, before any encoder is loaded.
         rules, text = rules_for(

@@ -168,13 +168,20 @@ def sources_below(media: MediaRoot, uris: list[str], files: pa.Array) -> Iterato
         yield Source(name=uri, entry=media.entry(uri), audio=audio.get(uri))
 
 
-def expand_patterns(files: Iterable[Any]) -> Iterator[Any]:
-    """Yield the inputs, with the matches of each pattern in its place."""
-    for file in files:
-        if isinstance(file, str | os.PathLike) and not _has_contents(file):
-            yield from expand_pattern(os.fsdecode(file))
-        else:
-            yield file
+def expand_patterns(given: Any) -> Any:
+    """Return a path, a list or a tuple as a list, with the matches of each pattern in its place.
+
+    Other inputs stay as they are: whoever feeds an iterator may wait for one prediction of each file.
+    """
+    if isinstance(given, str | os.PathLike):
+        given = [given]
+    if not isinstance(given, list | tuple):
+        return given
+    files = []
+    for file in given:
+        is_path = isinstance(file, str | os.PathLike) and not _has_contents(file)
+        files += expand_pattern(os.fsdecode(file)) if is_path else [file]
+    return files
 
 
 def sources_of(files: Iterable[Any], media: MediaRoot, *, tensors: bool = False) -> Iterator[Source]:
@@ -183,7 +190,7 @@ def sources_of(files: Iterable[Any], media: MediaRoot, *, tensors: bool = False)
     The rules of ``media`` apply to each. ``tensors``: folders may hold feature files.
     """
     audio_in_store = cache(_audio_in_store)
-    for file in expand_patterns(files):
+    for file in files:
         if isinstance(file, Source):
             yield file
             continue

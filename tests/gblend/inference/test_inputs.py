@@ -1,5 +1,7 @@
 """Patterns, several tables and remote segments as inputs of a prediction."""
 
+import io
+import json
 import shutil
 import threading
 from http.server import SimpleHTTPRequestHandler, ThreadingHTTPServer
@@ -9,6 +11,7 @@ import pytest
 import ray
 
 import gblend as gb
+from gblend.jobs.cli import main
 from tests.support.media import steady, write_media
 from tests.support.simulated_gpu import simulate_gpu
 from tests.support.small_classifiers import BLUE, RED, image
@@ -123,3 +126,18 @@ def test_the_parts_of_a_long_remote_video_share_a_download(run, tmp_path, server
         parts = sorted((tmp_path / "out").glob("*.parquet"))
         assert len(parts) == 4
         parts[0].unlink()
+
+
+def test_a_line_of_standard_input_is_no_pattern(run, photos, monkeypatch, capsys):
+    pattern = str(photos / "media/red/[01].png")
+    monkeypatch.setattr("sys.stdin", io.StringIO(pattern))
+    assert main(["predict", run.path, pattern, "-"]) == 0
+    printed = map(json.loads, capsys.readouterr().out.splitlines())
+    assert [line.get("reason") for line in printed] == [None, None, "missing-file"]
+
+
+def test_a_pattern_is_listed_once(run, tmp_path, monkeypatch):
+    listed = []
+    monkeypatch.setattr("fsspec.implementations.local.LocalFileSystem.glob", lambda _, path: listed.append(path) or [])
+    assert main(["predict", run.path, f"{tmp_path}/*.png"]) == 1
+    assert listed == [f"{tmp_path}/*.png"]
