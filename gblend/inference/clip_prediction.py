@@ -51,6 +51,8 @@ class HeadProbabilities:
     """Softmax over the classes; for a multi-label task, one sigmoid per class."""
     missing: dict[str, str]
     """Heads and predictors without a prediction, with the reason."""
+    diverged: frozenset[str]
+    """The names in `missing` that had their modalities, and whose output is not a number."""
 
 
 def require_media_modalities(trained: TrainedNetwork) -> None:
@@ -158,7 +160,8 @@ def probabilities_of(
         for name in predictions
         if name not in probabilities
     }
-    return HeadProbabilities(probabilities=probabilities, missing=missing)
+    diverged = frozenset(predicted.keys() - probabilities.keys())
+    return HeadProbabilities(probabilities=probabilities, missing=missing, diverged=diverged)
 
 
 def predict_clips(

@@ -142,15 +142,16 @@ def prediction_of(
     duration_s: float | None = None,
 ) -> Prediction:
     """Return the prediction for a clip. It is an error if the main predictor has none for some task."""
-    if not heads.probabilities:
-        why = "; ".join(f"{name}: {reason}" for name, reason in heads.missing.items())
-        return Prediction(file=file, error=f"no head can predict ({why})", reason="missing-modality")
     main = trained.result.primary
+    reason = "internal-error" if main in map(branch_of, heads.diverged) else "missing-modality"
+    if not heads.probabilities:
+        why = "; ".join(f"{name}: {cause}" for name, cause in heads.missing.items())
+        return Prediction(file=file, error=f"no head can predict ({why})", reason=reason)
     causes = dict.fromkeys(why for name, why in heads.missing.items() if branch_of(name) == main)
     return Prediction(
         file=file,
         error=f"no prediction by {main}: {'; '.join(causes)}" if causes else None,
-        reason="missing-modality" if causes else None,
+        reason=reason if causes else None,
         duration_s=duration_s,
         note=note,
         note_kinds=tuple(kind for kind, applies in note_kinds.items() if applies),

@@ -12,6 +12,7 @@ import pandas as pd
 import pyarrow as pa
 import pyarrow.parquet as pq
 import pytest
+import torch
 from hypothesis import example, given, strategies as st
 
 import gblend as gb
@@ -142,3 +143,11 @@ def test_a_lost_stream_adds_the_column_of_notes_and_longer_audio_does_not(run, r
     assert note in run.predict(file)[0].note
     assert main(["predict", run.path, str(file), str(root / "whole.mkv"), "--out", str(tmp_path / "out.csv")]) == 0
     assert pd.read_csv(tmp_path / "out.csv").columns[-1] == ("note_" if frames == 1 else "error")
+
+
+def test_an_output_that_is_not_a_number_is_no_missing_modality(run, root, monkeypatch):
+    forward = torch.nn.Linear.forward
+    monkeypatch.setattr(torch.nn.Linear, "forward", lambda layer, values: forward(layer, values) * torch.nan)
+    (prediction,) = run.iter_predictions(root / "whole.mkv")
+    assert "not a number" in prediction.error
+    assert prediction.reason == "internal-error"
