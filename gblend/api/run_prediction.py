@@ -58,7 +58,10 @@ class PredictionMixin(RunModels):
         frame_rate: float | None = None,
         precision: Precision = "fp32",
     ) -> Iterator[Prediction]:
-        """Yield the prediction for each clip as soon as it is ready.
+        """Yield the prediction for each clip, in the order of the clips.
+
+        All rows of a remote file are predicted together. If a table alternates between such files, predictions wait
+        in memory for their turn; `write_predictions` stores them as they come.
 
         Args:
             files: Media files or folders, as paths, URLs, patterns, bytes or open files; an iterator is read one file
