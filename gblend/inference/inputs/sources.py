@@ -157,7 +157,7 @@ class Source:
         """Explain why the file cannot be predicted."""
         is_missing = failure.reason == "missing-file" and self.entry.uri
         if is_missing and self.clip_id is None and has_wildcards(self.name):
-            return f"there is no file {self.name}, and none matches it as a pattern"
+            return f"there is no file {self.name}; a pattern needs a match, and cannot come from stdin or an iterator"
         return f"there is no file {self.name}" if is_missing else failure.message
 
 
