@@ -24,7 +24,7 @@ from gblend.pipelines.annotations.table import OWN_PREFIX
 from gblend.pipelines.annotations.text_files import plain_name
 from gblend.pipelines.annotations.times import PAIRS, UNREAD_TIMES, find_times, time_meaning
 from gblend.schemas.tables import FRAME_RATE, reserved_columns
-from gblend.schemas.task import LABEL_PREFIX
+from gblend.schemas.task import LABEL_PREFIX, TASKS_KEY
 
 COMMON_NAMES = {
     "path": "path uri file filepath filename fullpath relativepath video videopath videofile videofilename videoname "
@@ -62,6 +62,9 @@ RATE_NAMES = (plain_name(FRAME_RATE), "fps", "framerate")
 
 AUDIO_NAMES = "audio audiopath audiofile audiofilename audiouri soundfile wav wavfile wavpath"
 """Names of a column with the audio file of each video."""
+
+MANIFEST_NAMES = frozenset({"clip_id", "uri", "start_s", "end_s"})
+"""The columns of a manifest that define its clips."""
 
 MISSING_COLUMN = {
     "path": "add one with the path of each file below the video root",
@@ -228,6 +231,21 @@ def find_columns(
         is_one_recording="path" in names and plain[names.index("path")].startswith("begin"),
         lacks_split=lacks_split,
     )
+
+
+def is_manifest(schema: pa.Schema) -> bool:
+    """Whether a table has the metadata of a manifest, and its columns for the clips."""
+    return TASKS_KEY in (schema.metadata or {}) and {*schema.names} >= MANIFEST_NAMES
+
+
+def find_manifest_columns(schema: pa.Schema, *, what: str) -> Columns:
+    """Return the columns of a manifest to predict. Its extra columns are never paths, ids or times."""
+    header = [
+        name if name in MANIFEST_NAMES or plain_name(name) in AUDIO_NAMES.split() else "" for name in schema.names
+    ]
+    columns = find_columns(header, default_task="label", what=what, labelled=False)
+    kept = [read or OWN_PREFIX + name for name, read in zip(schema.names, columns.kept, strict=True)]
+    return replace(columns, kept=tuple(kept))
 
 
 def _task_column(name: str) -> str:

@@ -21,7 +21,9 @@ from gblend.pipelines.annotations.column_names import (
     Columns,
     find_annotation_columns,
     find_columns,
+    find_manifest_columns,
     is_column_name,
+    is_manifest,
     list_columns,
 )
 from gblend.pipelines.annotations.columns import empty_to_null, pc
@@ -202,6 +204,8 @@ def _find_columns(
 ) -> Columns:
     if is_table(videos):
         return find_annotation_columns(schema, default_task=default_task, what=what)
+    if not labelled and is_manifest(schema):
+        return find_manifest_columns(schema, what=what)
     lists = list_columns(schema)
     return find_columns(
         schema.names, default_task=default_task, what=what, events=events, lists=lists, labelled=labelled

@@ -7,6 +7,7 @@ import threading
 from http.server import SimpleHTTPRequestHandler, ThreadingHTTPServer
 
 import pandas as pd
+import pyarrow.parquet as pq
 import pytest
 import ray
 
@@ -141,3 +142,14 @@ def test_a_pattern_is_listed_once(run, tmp_path, monkeypatch):
     monkeypatch.setattr("fsspec.implementations.local.LocalFileSystem.glob", lambda _, path: listed.append(path) or [])
     assert main(["predict", run.path, f"{tmp_path}/*.png"]) == 1
     assert listed == [f"{tmp_path}/*.png"]
+
+
+def test_the_extra_columns_of_a_manifest_may_have_any_name(run, photos, tmp_path):
+    table = gb.Manifest.from_folder(photos / "media").table[:1]
+    expected = run.predict(table, videos=photos / "media").to_arrow()
+    for name in ("front_end", "end_time", "path", "id"):
+        table = table.append_column(name, [["x"]])
+    file = tmp_path / "clips.parquet"
+    pq.write_table(table, file)
+    for given in (table, file, gb.Manifest.load(file, videos=photos / "media")):
+        assert run.predict(given, videos=photos / "media").to_arrow() == expected
