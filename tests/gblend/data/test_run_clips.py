@@ -10,6 +10,7 @@ import pytest
 
 from gblend.api.settings import resolve_config
 from gblend.config import BlendConfig, TrainConfig
+from gblend.config.versions import former_rules
 from gblend.data import run_clips
 from gblend.data.run_data import load_run_data
 from gblend.data.shared_loader import LoaderSettings
@@ -63,8 +64,8 @@ def test_work_that_an_earlier_release_has_begun_keeps_its_v(data, tmp_path):
     stored = config.to_json()
     del stored["blend"]["holdout_max_clips"]
     (tmp_path / "config.json").write_text(json.dumps(stored))
-    assert resolve_config(config, **folders) == config_with(0)
-    assert resolve_config(config_with(60), **folders) == config_with(60)
+    assert resolve_config(config, **folders) == config_with(0).with_settings(former_rules(1))
+    assert resolve_config(config_with(60), **folders) == config_with(60).with_settings(former_rules(1))
 
 
 def test_another_limit_is_named_as_the_cause_of_other_clips():
