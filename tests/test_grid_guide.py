@@ -1,4 +1,4 @@
-"""The guide on GRID runs as it is printed, on generated sentences whose letter is a motion and a tone."""
+"""The guide on GRID runs as it is printed, on generated sentences whose letter is in both motion and audio."""
 
 import os
 import re
@@ -22,15 +22,15 @@ SCRIPT = runpy.run_path(str(ROOT / "examples/grid_letters.py"))
 LINES = "\n".join(re.findall(r"```sh\n(.*?)```", (ROOT / "docs/guides/grid.md").read_text(), flags=re.DOTALL))
 
 RATE_HZ = 44100
-TONES_HZ = {"a": 500, "b": 3000}
 
 
 def write_sentence(name, letter, rng):
     """Write 16 frames in the format of the corpus. The letter lasts from frame 6 to 12, so its clip begins at 3."""
     texture = np.kron(rng.integers(256, size=(8, 8, 3)), np.ones((12, 12, 1))).astype(np.uint8)
     times_s = np.arange(16 * RATE_HZ // 25) / RATE_HZ
-    tone = np.sin(2 * np.pi * TONES_HZ[letter] * times_s) * ((times_s >= 6 / 25) & (times_s < 12 / 25))
-    samples = (8000 * tone + rng.normal(0, 100, len(tone))).astype(np.int16)
+    speech = np.sin(2 * np.pi * 500 * times_s) if letter == "a" else rng.uniform(-3, 3, len(times_s))
+    speech *= (times_s >= 6 / 25) & (times_s < 12 / 25)
+    samples = (8000 * speech + rng.normal(0, 30, len(speech))).astype(np.int16)
     with av.open(f"s1/{name}.mpg", "w") as file:
         video = file.add_stream("mpeg1video", 25, width=360, height=288)
         audio = file.add_stream("mp2", RATE_HZ, layout="mono")
@@ -55,8 +55,8 @@ def download(tmp_path, monkeypatch):
 
 @pytest.mark.usefixtures("download")
 def test_a_clip_has_the_mouth_and_the_letter_at_its_center():
-    write_sentence("one", "b", np.random.default_rng(0))
-    assert SCRIPT["find_letter"](Path("alignments/s1/one.align")) == ("b", 3)
+    write_sentence("one", "a", np.random.default_rng(0))
+    assert SCRIPT["find_letter"](Path("alignments/s1/one.align")) == ("a", 3)
     frames, audio = SCRIPT["read_clip"](Path("s1/one.mpg"), 3)
     assert frames.shape == (12, 96, 96, 3)
     assert min(frames.mean(axis=(0, 1, 3)).min(), frames.mean(axis=(0, 2, 3)).min()) > 50  # No row or column is black.
