@@ -2,8 +2,8 @@
 
     python examples/grid_letters.py s1 alignments/s1 videos
 
-It writes ``videos/LETTER/SENTENCE.mp4``, and ``videos.csv`` with five stratified folds and a split. All clips are 0.48 s
-long, so that their length does not reveal the letter.
+It writes ``videos/LETTER/SENTENCE.mp4``, and ``videos.csv`` with five stratified folds and a split. All clips are
+0.48 s long, so that their length does not reveal the letter.
 
 The corpus is by Cooke, Barker, Cunningham and Shao, JASA 120(5), 2006.
 """
