@@ -75,11 +75,11 @@ def test_the_noise_has_its_level(snr_db):
 @pytest.mark.usefixtures("download")
 def test_the_guide_leads_from_the_download_to_predictions_and_every_head_learns(tmp_path, monkeypatch, capsys):
     rng = np.random.default_rng(0)
-    for number in range(50):
+    for number in range(70):  # Fewer clips give BatchNorm too few steps to estimate its statistics.
         write_sentence(f"s{number}" if number else "lgwazp", "ab"[number % 2], rng)
     monkeypatch.setattr(sys, "argv", shlex.split(re.search(r"^python (.*)", LINES, flags=re.MULTILINE)[1]))
     SCRIPT["main"]()
-    assert pd.read_csv("videos.csv").value_counts(["label", "fold"]).tolist() == [5] * 10
+    assert pd.read_csv("videos.csv").value_counts(["label", "fold"]).tolist() == [7] * 10
 
     # The submitted commands run here too, and would refuse the finished work if their settings differed.
     for command in commands_in(LINES.replace("$PWD", str(tmp_path))):
@@ -91,4 +91,4 @@ def test_the_guide_leads_from_the_download_to_predictions_and_every_head_learns(
             accuracies.setdefault((run.method, head), []).append(score.value)
     assert [len(by_fold) for by_fold in accuracies.values()] == [5] * 9
     assert {name: by_fold for name, by_fold in accuracies.items() if np.mean(by_fold) < 0.8} == {}
-    assert pd.read_parquet("predictions.parquet")["label"].tolist() == ["a"] * 25
+    assert pd.read_parquet("predictions.parquet")["label"].tolist() == ["a"] * 35

@@ -105,8 +105,8 @@ def test_the_model_of_epoch_0_can_be_asked_for(vectors, tmp_path, patience):
     config = FITTED.with_settings({"keep_epoch_0": "always", "optim.learning_rate": 1e-5, "patience": patience})
     gb.fit(vectors, config, out=tmp_path / "asked", compute=HERE)
     torch.testing.assert_close(parameters(tmp_path / "asked"), parameters(tmp_path / "spoiled"), rtol=0, atol=0)
-    train, _ = next_commands(read_run(spoiled.path), data=vectors.path, out="final", compute=HERE)
-    assert "linear+equal" not in train  # It refuses fitted heads.
+    commands = next_commands(read_run(spoiled.path), data=vectors.path, out="final", compute=HERE)
+    assert "linear+equal" not in " ".join(commands)  # It refuses fitted heads.
 
 
 @pytest.mark.parametrize(("name", "value"), [("keep_epoch_0", "always"), ("stand_in", "never")])

@@ -90,7 +90,8 @@ def test_work_that_an_earlier_release_has_started_keeps_its_loss(data, tmp_path)
     config = PAPER.with_settings({"epochs": 2})
     former, runs = config.with_settings({"loss.multi_label": "mean"}), tmp_path / "old" / "runs"
     gb.compare(data, former, out=tmp_path / "old", methods=["naive"], seeds=[0])
-    as_release_0_2_0(runs / "naive-s0")
+    for run in runs.iterdir():
+        as_release_0_2_0(run)
     assert gb.load_run(runs / "naive-s0").config.loss.multi_label == "mean"
     for _ in range(2):
         comparison = gb.compare(data, config, out=tmp_path / "old", methods=["naive"], seeds=[0, 1])
