@@ -106,6 +106,11 @@ def attempt_row(attempts: Any, name: str, *, claim: str | None = None) -> Iterat
             yield
 
 
+def forget_attempts(attempts: Any, name: str) -> None:
+    """Let `attempt_row` count the attempts at a row from 0 again."""
+    ray.get(attempts.forget.remote(name))
+
+
 def _is_node_alive() -> bool:
     node_id = ray.get_runtime_context().get_node_id()
     return any(node["Alive"] for node in ray.nodes() if node["NodeID"] == node_id)

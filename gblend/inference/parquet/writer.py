@@ -300,7 +300,7 @@ class PredictPart:
 
     def __call__(self, row: dict[str, Any]) -> Iterator[dict[str, Any]]:
         """Write a group of `by_download`, and yield for each part the numbers of its failed clips, or an error."""
-        import ray
+        from gblend.pipelines.ray_rows import forget_attempts
 
         parts = pickle.loads(row["parts"])
         with keep_download(parts[0].first_source.entry):
@@ -308,7 +308,7 @@ class PredictPart:
                 result = with_warnings(self._write, {"part": part})
                 if len(parts) > 1 and not result["error"]:
                     # A death at a later part repeats the row, and must not count against this part.
-                    ray.get(self.attempts.forget.remote(part.name))
+                    forget_attempts(self.attempts, part.name)
                 yield result
 
     def _write(self, row: dict[str, Any]) -> dict[str, Any]:
