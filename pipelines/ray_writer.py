@@ -41,6 +41,7 @@ from gblend.pipelines.ray_rows import (
     count_cpus,
     count_gpus,
     cpu_nodes_only,
+    forget_attempts,
     make_rows,
     require_same_media,
     take_results,
@@ -196,7 +197,7 @@ def write_shard(row: Row, config: PreprocessConfig, attempts: Any, claim: str | 
                 else:
                     result |= {"ledger": to_bytes(shard.ledger), "done": shard.done.dumps()}
                     if row["source"]:  # A death at a later shard repeats the row, and must not count against this one.
-                        ray.get(attempts.forget.remote(task.name))
+                        forget_attempts(attempts, task.name)
             yield {**result, "error": error}
 
 

@@ -47,6 +47,7 @@ from gblend.pipelines.ray_rows import (
     count_attempts,
     count_cpus,
     cpu_nodes_only,
+    forget_attempts,
     make_rows,
     require_same_media,
     take_results,
@@ -192,7 +193,7 @@ def attempt_files(attempts: Any, name: str, sources: Iterable[Source]) -> Iterat
         files = ", ".join(dict.fromkeys(source.name for source in sources))
         raise DeadlyRowError(f"{error}; the cause may be one of {files}") from error
     # Ray also repeats finished work, if the node that holds its results is lost.
-    ray.get(attempts.forget.remote(name))
+    forget_attempts(attempts, name)
 
 
 def _problem(error: Exception) -> str:
