@@ -21,7 +21,7 @@ pytestmark = [pytest.mark.in_process, pytest.mark.slow]
 SECTIONS = ("input.", "model.", "optim.", "loss.", "blend.")
 
 SETTINGS = [name for name in setting_names(TINY) if name.startswith(SECTIONS) and name not in RULES]
-"""``tests/gblend/runs/test_fitted_start.py`` has the data on which each of the rules has an effect."""
+"""``test_fitted_start.py`` and ``test_stand_in.py`` have the data on which each of the rules has an effect."""
 
 EXCEPTIONS = {
     "blend.probes": "It decides where probes train, and promises the same weights.",
