@@ -123,7 +123,7 @@ class ClipBuilder:
         self.damaged_packets: dict[Medium, int] = {"video": 0, "audio": 0}
         self.late_frames = 0  # Frames whose time had passed before they came.
         self.breaks_off = False  # The file could not be read to the end of the clip.
-        self._lost_media: list[str] = []
+        self._lost_media: list[ClipNote] = []
         self._file: OpenSource | None = None
 
     @property
@@ -233,7 +233,8 @@ class ClipBuilder:
             self.video = None
         else:
             self.audio = None
-        self._lost_media.append(f"{medium} left out because FFmpeg cannot convert it ({error.strerror})")
+        what = f"{medium} left out because FFmpeg cannot convert it ({error.strerror})"
+        self._lost_media.append(ClipNote(kind="lost-stream", what=what))
 
     def result(self) -> ClipResult[DecodedClip]:
         """Return the clip after its last frame."""
@@ -259,7 +260,7 @@ class ClipBuilder:
             with at_stage("audio"):
                 self.audio.flush()
         if video is not None and self._shows_only_a_cover():
-            self._lost_media.append("video left out because it is the cover of longer audio")
+            self._lost_media.append(ClipNote(what="video left out because it is the cover of longer audio"))
             self.video = video = None
         if self.video is not None and video is not None:
             duration_s = min(self.span_s, self.video.duration_s)
@@ -300,7 +301,7 @@ class ClipBuilder:
                 yield ClipNote(kind="damaged-packets", what=f"damaged {medium} packets skipped", amount=count)
         if self.breaks_off:
             yield ClipNote(kind="breaks-off", what="the file cannot be read to its end")
-        yield from (ClipNote(kind="lost-stream", what=lost) for lost in self._lost_media)
+        yield from self._lost_media
         if self.late_frames:
             yield ClipNote(what="frames dropped because time stamps run backwards", amount=self.late_frames)
         if self.video is not None and (repeated := self.video.repeated):

@@ -78,6 +78,7 @@ def test_a_song_with_its_cover_as_the_only_frame_is_audio(tmp_path):
     assert clip.video is None
     assert clip.duration_s == pytest.approx(2.0)
     assert note_texts(clip) == ("video left out because it is the cover of longer audio",)
+    assert clip.notes[0].kind == "other"  # `predict` reports a lost stream as damage.
     stored = ClipRequest(clip_id="clip", start_s=None, end_s=None, duration_s=clip.duration_s)
     (later,) = decode_clips(str(path), [stored], rgb=RGB, sample_rate_hz=16_000, media=("video",))
     assert later.outcome.video is None
