@@ -6,6 +6,7 @@ written do the former parts lose their outdated rows, so a job that fails costs 
 
 import json
 import logging
+import math
 import pickle
 from collections import Counter, deque
 from collections.abc import Generator, Iterable, Iterator, Sequence
@@ -31,6 +32,7 @@ from gblend.inference.formats import prediction_table
 from gblend.inference.inputs.clip_keys import Clip, identify_clips, local_digests
 from gblend.inference.inputs.sources import UNNAMED, Source
 from gblend.inference.loaded_model import LoadedModel
+from gblend.inference.parquet.decoding_tasks import MAX_DOWNLOADS
 from gblend.inference.parquet.directory import PredictionDirectory, count_reasons, write_part
 from gblend.inference.parquet.kept_rows import LIMITS_KEY, keys_metadata, match_parts, update_part
 from gblend.inference.prediction import Prediction
@@ -72,10 +74,16 @@ class Part:
         return self.clips[0].source
 
 
-def by_download(parts: Iterable[Part]) -> Iterator[list[Part]]:
-    """Group the consecutive parts of a remote file. Any other part is a group of its own."""
-    groups = groupby(parts, lambda part: part.first_source.entry if part.first_source.is_remote else part.name)
-    return ([*group] for _, group in groups)
+def by_download(parts: Sequence[Part], *, workers: int = 1) -> Iterator[list[Part]]:
+    """Group the consecutive parts of a remote file. Any other part is a group of its own.
+
+    No group exceeds one worker's share of all parts, so that a long video does not leave the other workers idle.
+    """
+    share = math.ceil(len(parts) / workers)
+    files = groupby(parts, lambda part: part.first_source.entry if part.first_source.is_remote else part.name)
+    for _, of_file in files:
+        group = [*of_file]
+        yield from (group[start : start + share] for start in range(0, len(group), share))
 
 
 @dataclass(frozen=True, kw_only=True, slots=True)
@@ -271,13 +279,15 @@ def _write_in_actors(
 ) -> Generator[tuple[Part, Counter[str]], None, None]:
     """Let actors decode, predict and write whole parts: on CPUs, or on GPUs that the decoders need for flow."""
     # Only here, because Ray takes a second to load.
+    from gblend.pipelines.ray_rows import count_cpus
     from gblend.workers.actor_pool import spread_rows
     from gblend.workers.task_expectations import expect_prediction
 
     def arguments(device: Literal["cpu", "cuda"], attempts: Any) -> tuple[Any, ...]:
         return replace(writer, model=LoadedModel(writer.model.trained, device=device)), attempts, claim_of(writer.out)
 
-    rows = [{"parts": pickle.dumps(group)} for group in by_download(parts)]
+    workers = max(count_cpus(work_s=0.0), MAX_DOWNLOADS)  # An autoscaling cluster may have no workers yet.
+    rows = [{"parts": pickle.dumps(group)} for group in by_download(parts, workers=workers)]
     by_name = {part.name: part for part in parts}
     expected = expect_prediction(writer.model.trained, parts[0].first_source.entry)
     device = writer.model.device

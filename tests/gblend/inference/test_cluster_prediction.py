@@ -8,9 +8,11 @@ import ray
 from hypothesis import given, strategies as st
 
 from gblend.errors import JobError
+from gblend.inference.inputs.clip_keys import Clip
 from gblend.inference.inputs.sources import Source
 from gblend.inference.parquet.decoding_tasks import plan_tasks
 from gblend.inference.parquet.ray_gpus import _complete_parts, attempt_files, decoding_nodes
+from gblend.inference.parquet.writer import Part, by_download
 from gblend.pipelines.media.root import MediaRoot
 from gblend.pipelines.ray_rows import MAX_ATTEMPTS, count_attempts
 from gblend.workers.actor_pool import spread_rows
@@ -66,6 +68,17 @@ def test_the_rows_of_the_tasks_complete_every_part_even_if_they_come_twice(of_pa
     assert sorted(row for task in tasks for row in task) == [row for part in parts for row in part]
     completed = _complete_parts((pa.table({"row": task}) for task in tasks for _ in range(2)), parts)
     assert sorted((at, table["row"].to_pylist()) for at, table in completed) == [*enumerate(map(list, parts))]
+
+
+@examples(30)
+@given(st.lists(st.tuples(SOURCES, st.integers(1, 40)), min_size=1, max_size=4), st.integers(1, 16))
+def test_workers_share_the_parts_of_remote_videos_with_few_downloads(files, workers):
+    clips = [Clip(source=each, versions=[], key="") for each, count in files for _ in range(count)]
+    parts = [Part(name=str(row), rows=[row], clips=[clip]) for row, clip in enumerate(clips)]
+    groups = [*by_download(parts, workers=workers)]
+    assert [part for group in groups for part in group] == parts
+    assert max(map(len, groups)) < len(parts) / workers + 1
+    assert sum(group[0].first_source.is_remote for group in groups) < len(files) + workers
 
 
 @pytest.mark.parametrize(("flags", "selector"), [("--no-monitor", {"gblend-gpu": "!yes"}), ("", {})])

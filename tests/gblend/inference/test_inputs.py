@@ -117,15 +117,16 @@ def test_the_parts_of_a_long_remote_video_share_a_download(run, tmp_path, server
         request.getfixturevalue("ray_session")
         monkeypatch.setenv("RAY_ADDRESS", ray.get_runtime_context().gcs_address)
     for name, color in (("a", RED), ("b", BLUE)):
-        write_media(tmp_path / f"{name}.mkv", pts_s=steady(115, 1), image=lambda at, color=color: image(color, seed=at))
-    rows = [{"path": f"{name}.mkv", "start": start, "end": end} for start, end in ((0, 60), (60, 115)) for name in "ab"]
+        write_media(tmp_path / f"{name}.mkv", pts_s=steady(235, 1), image=lambda at, color=color: image(color, seed=at))
+    rows = [{"path": f"{name}.mkv", "start": start, "end": start + 55} for start in (0, 60, 120, 180) for name in "ab"]
     url, downloads = server
-    for expected in (2, 3):  # The second job resumes without one part.
+    groups = 4 if on_cluster else 2  # Several actors share a video.
+    for expected in (groups, groups + 1):  # The second job resumes without one part.
         written = run.write_predictions(rows, videos=url, views=1, out=tmp_path / "out")
-        assert written.to_arrow()["label"].to_pylist() == ["red", "blue"] * 2
+        assert written.to_arrow()["label"].to_pylist() == ["red", "blue"] * 4
         assert downloads.count("/a.mkv") + downloads.count("/b.mkv") == expected
         parts = sorted((tmp_path / "out").glob("*.parquet"))
-        assert len(parts) == 4
+        assert len(parts) == 8
         parts[0].unlink()
 
 
