@@ -18,7 +18,7 @@ from pathlib import Path
 
 from tests.support.paths import ROOT
 
-PREVIOUS_RELEASE = "36f1e7f"
+PREVIOUS_RELEASE = "a781359"
 
 PACKAGES = ("gblend", "jobs", "pipelines", "schemas")
 

@@ -28,6 +28,7 @@ FORMATS = {
     "33c0269": 9,
     "1108393": 10,
     "36f1e7f": 10,
+    "a781359": 10,
 }
 OLDEST, *BETWEEN, NEWEST = FORMATS
 CHANGED_DEFAULTS = json.loads((ROOT / "tests/changed_defaults.json").read_text())
@@ -55,7 +56,7 @@ def is_declared(name, release):
 
 def test_every_archive_is_tested_and_all_are_small():
     assert {path.name.partition(".")[0] for path in ARCHIVES} == FORMATS.keys()
-    assert sum(path.stat().st_size for path in Path(__file__).parent.rglob("*.tar.xz")) < 3e6
+    assert sum(path.stat().st_size for path in Path(__file__).parent.rglob("*.tar.xz")) < 4e6
 
 
 def test_documented_names_take_the_same_arguments(release):
