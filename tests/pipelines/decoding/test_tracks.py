@@ -160,6 +160,7 @@ def test_frames_that_cannot_be_converted_leave_the_audio(tmp_path, monkeypatch):
     assert clip.video is None
     assert strongest_hz(clip) == pytest.approx(440, abs=3)
     assert note_texts(clip) == ("video left out because FFmpeg cannot convert it (Invalid argument)",)
+    assert clip.notes[0].kind == "lost-stream"
 
 
 SECOND_VIDEO = "another video that follows in the same file is left out"
