@@ -12,7 +12,7 @@ import json
 import re
 import unicodedata
 from collections import Counter
-from collections.abc import Iterable, Mapping, Sequence
+from collections.abc import Collection, Iterable, Mapping, Sequence
 
 from gblend.errors import InputError, shorten
 from gblend.pipelines.annotations.notes import SplitNote
@@ -24,6 +24,7 @@ from gblend.pipelines.annotations.text_files import (
     read_header,
     text_lines,
     to_columns,
+    whole_number,
 )
 from gblend.schemas.task import Task
 
@@ -196,12 +197,40 @@ def class_list(text: Text, *, what: str) -> tuple[str, ...]:
     >>> class_list("id,name\n1,air drumming\n0,abseiling\n", what="labels.csv")
     ('abseiling', 'air drumming')
     """
+    return tuple(class_numbers(text, what=what, first=0))
+
+
+def class_numbers(text: Text, *, what: str, first: int) -> dict[str, int]:
+    r"""Return the classes of `class_list` with the numbers that annotations have for them.
+
+    They count from ``first``, unless the list is of a subset whose classes have kept their numbers.
+
+    >>> class_numbers("9 dunk\n3 archery\n", what="classInd.txt", first=1)
+    {'archery': 3, 'dunk': 9}
+    """
     lines = [line for _, line in text_lines(text, what=what)]
     if lines and lines[0][0] in "[{":
-        return check_classes(_json_names("\n".join(lines), what), what=what)
-    if lines and (lines[0].startswith("#") or set(map(plain_name, re.split("[,;\t]", lines[0]))) & HEADERS):
-        lines = lines[1:]
-    return check_classes(_without_indices(lines), what=what)
+        by_index = _json_names("\n".join(lines), what)
+    else:
+        if lines and (lines[0].startswith("#") or set(map(plain_name, re.split("[,;\t]", lines[0]))) & HEADERS):
+            lines = lines[1:]
+        by_index = _numbered_names(lines) or dict(enumerate(map(_unquoted, lines)))
+    names = check_classes([*by_index.values()], what=what)
+    numbers = by_index if _has_gaps(by_index) else range(first, first + len(names))
+    return dict(zip(names, numbers, strict=True))
+
+
+def by_class_number(table: Sequence[dict[str, str]], column: str, *, what: str) -> dict[int, dict[str, str]]:
+    """Return the rows of a `read_small_table` of classes in the order of their numbers, which may have gaps."""
+    rows = {}
+    for row in table:
+        number = whole_number(row[column])
+        if number is None or number in rows:
+            raise InputError(
+                f"{what}: each class needs a number of its own, got {row[column]!r}; take the original file"
+            )
+        rows[number] = row
+    return dict(sorted(rows.items()))
 
 
 def check_classes(names: Sequence[str], *, what: str) -> tuple[str, ...]:
@@ -214,30 +243,36 @@ def check_classes(names: Sequence[str], *, what: str) -> tuple[str, ...]:
     return tuple(names)
 
 
-def _without_indices(lines: Sequence[str]) -> list[str]:
-    """Return the names in the order of their indices if every line has one, and the lines as they are otherwise."""
+def _numbered_names(lines: Sequence[str]) -> dict[int, str]:
+    """Return the names in the order of their indices; none unless every line has an index of its own."""
+    readings = []
     for pattern in NUMBERED:
         matches = [re.fullmatch(pattern, line, re.ASCII) for line in lines]
         by_index = {int(match["index"]): match["name"].strip("\"' ") for match in matches if match}
-        indices = sorted(by_index)
-        if lines and indices in ([*range(len(lines))], [*range(1, len(lines) + 1)]):
-            return [by_index[index] for index in indices]
-    is_quoted = re.compile(r'".*"', re.DOTALL).fullmatch
-    return [line[1:-1].replace('""', '"') if is_quoted(line) else line for line in lines]
+        needs_numbers = _has_gaps(by_index) and len({*by_index.values()}) < len(lines)  # As "100 m" and "200 m" do.
+        if len(by_index) == len(lines) and not needs_numbers:
+            readings.append(dict(sorted(by_index.items())))
+    return min(readings, key=_has_gaps, default={})
 
 
-def _json_names(text: str, what: str) -> list[str]:
-    """Return the class names of a JSON list, of a map from name to index, or of a map from index to name."""
+def _has_gaps(indices: Collection[int]) -> bool:
+    return sorted(indices) not in ([*range(len(indices))], [*range(1, len(indices) + 1)])
+
+
+def _unquoted(line: str) -> str:
+    return line[1:-1].replace('""', '"') if re.fullmatch(r'".*"', line, re.DOTALL) else line
+
+
+def _json_names(text: str, what: str) -> dict[int, str]:
+    """Return the class names by index, of a JSON list, a map from name to index, or a map from index to name."""
     try:
         content = json.loads(text)
     except ValueError as error:
         raise InputError(f"{what} is not JSON: {error}") from None
     if isinstance(content, dict):
         pairs = content.items() if all(str(key).isdigit() for key in content) else ((v, k) for k, v in content.items())
-        lines = [f"{index} {name}" for index, name in pairs]
-        names = _without_indices(lines)
-        if names != lines:
+        if names := _numbered_names([f"{index} {name}" for index, name in pairs]):
             return names
     if not isinstance(content, list) or not all(isinstance(name, str) for name in content):
         raise InputError(f"{what} is neither a JSON list of names nor a map between names and indices")
-    return content
+    return dict(enumerate(content))

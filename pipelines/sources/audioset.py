@@ -11,7 +11,7 @@ from functools import partial
 import pyarrow as pa
 
 from gblend.errors import InputError
-from gblend.pipelines.annotations.class_names import check_classes, read_small_table
+from gblend.pipelines.annotations.class_names import by_class_number, check_classes, read_small_table
 from gblend.pipelines.annotations.columns import pc
 from gblend.pipelines.annotations.labels import multi_labels
 from gblend.pipelines.annotations.table import AnnotationRows, Annotations, BadRows, draw_validation
@@ -23,7 +23,6 @@ from gblend.pipelines.annotations.text_files import (
     our_names,
     plain_name,
     to_columns,
-    whole_number,
 )
 from gblend.pipelines.annotations.times import seconds_columns
 from gblend.pipelines.sources.build import BuiltManifest, FileFlags, build_named
@@ -89,8 +88,7 @@ def read_classes(text: Text, *, what: str) -> dict[str, str]:
     """
     header, table = read_small_table(text, what=what)
     our_names(header, {name: name for name in CLASS_COLUMNS}, needed=CLASS_COLUMNS, what=what)
-    if [whole_number(row["index"]) for row in table] != list(range(len(table))):
-        raise InputError(f"{what}: the column index must count from 0; take the original file")
+    table = by_class_number(table, "index", what=what).values()
     names = check_classes([row["displayname"] for row in table], what=what)
     mids = check_classes([row["mid"] for row in table], what=what)
     return dict(zip(mids, names, strict=True))

@@ -14,7 +14,7 @@ import numpy as np
 import pyarrow as pa
 
 from gblend.errors import InputError
-from gblend.pipelines.annotations.class_names import check_classes, read_small_table, spellings
+from gblend.pipelines.annotations.class_names import by_class_number, check_classes, read_small_table, spellings
 from gblend.pipelines.annotations.columns import pc, to_array, to_mask
 from gblend.pipelines.annotations.frame_folders import FrameFolders
 from gblend.pipelines.annotations.labels import single_labels
@@ -28,7 +28,6 @@ from gblend.pipelines.annotations.text_files import (
     plain_name,
     table_rows,
     to_columns,
-    whole_number,
 )
 from gblend.pipelines.annotations.times import to_seconds
 from gblend.pipelines.media.names import split_source
@@ -58,6 +57,8 @@ class Classes:
     keys: tuple[str, ...]
     """Class names in the order of their ids."""
     what: str
+    ids: tuple[int, ...] = ()
+    """The ids, which have gaps in a subset. By default, they count from 0."""
 
 
 def read_classes(text: Text, *, what: str, head: Literal["verb", "noun"]) -> Classes:
@@ -77,9 +78,9 @@ def read_classes(text: Text, *, what: str, head: Literal["verb", "noun"]) -> Cla
             f"{what} is not a file of {head} classes; its header is: {', '.join(header) or 'empty'}; "
             f"it must have {head}_id and class_key (edition 55) or id and key (edition 100)"
         )
-    if [whole_number(row[id_column]) for row in table] != list(range(len(table))):
-        raise InputError(f"{what}: the class ids must count from 0; take the original file")
-    return Classes(edition=edition, keys=check_classes([row[name_column] for row in table], what=what), what=what)
+    rows = by_class_number(table, id_column, what=what)
+    keys = check_classes([row[name_column] for row in rows.values()], what=what)
+    return Classes(edition=edition, keys=keys, what=what, ids=tuple(rows))
 
 
 def read_durations(text: Text, *, what: str) -> dict[str, float]:
@@ -226,7 +227,7 @@ def _labels(rows: AnnotationRows, head: str, classes: Classes) -> Labels:
         pc.and_(labelled, pc.equal(rows[column], "")),
         lambda row: f"{column} is empty: the narration names no valid {head}",
     )
-    ids = [str(index) for index in range(len(classes.keys))]
+    ids = [str(index) for index in classes.ids or range(len(classes.keys))]
     rows.reject(
         pc.and_(labelled, pc.invert(pc.is_in(rows[column], pa.array(spellings(ids)[0], pa.string())))),
         lambda row: f"{column} {row[column]!r} is none of the {len(ids)} in {classes.what}",
@@ -241,7 +242,7 @@ def _labels(rows: AnnotationRows, head: str, classes: Classes) -> Labels:
         first = int(np.flatnonzero(comparable & ~equal)[0])
         raise InputError(
             f"{classes.what} does not fit the annotations: {head} {rows[head][first].as_py()!r} has class "
-            f"{rows[column][first].as_py()} there and {named_id[first].as_py()} here; "
+            f"{rows[column][first].as_py()} there and {ids[named_id[first].as_py()]} here; "
             "take the class file of one edition"
         )
     return labels

@@ -12,7 +12,7 @@ from dataclasses import dataclass
 import pyarrow as pa
 
 from gblend.errors import InputError
-from gblend.pipelines.annotations.class_names import class_list
+from gblend.pipelines.annotations.class_names import class_numbers
 from gblend.pipelines.annotations.columns import pc
 from gblend.pipelines.annotations.labels import multi_labels
 from gblend.pipelines.annotations.table import AnnotationRows, Annotations, BadRows, draw_validation
@@ -42,24 +42,29 @@ def read_classes(text: Text, *, what: str) -> tuple[str, ...]:
         ...
     gblend.errors.InputError: sports_mids.txt has the classes in another order than the annotations; take labels.txt
     """
-    names = class_list(text, what=what)
+    return tuple(_read_numbered_classes(text, what=what))
+
+
+def _read_numbered_classes(text: Text, *, what: str) -> dict[str, int]:
+    numbers = class_numbers(text, what=what, first=0)
+    names = [*numbers]
     if _checksum(names[1:]) == NAMES_SHA256:  # The first line is a header.
-        return names[1:]
+        return {name: number for number, name in enumerate(names[1:])}
     in_other_order = _checksum(sorted(names)) == SORTED_NAMES_SHA256 and _checksum(names) != NAMES_SHA256
     if in_other_order or all(name.startswith("/m/") for name in names):
         raise InputError(f"{what} has the classes in another order than the annotations; take labels.txt")
-    return names
+    return numbers
 
 
 def parse(
     texts: Mapping[str, Text],
     *,
-    classes: Sequence[str],
+    classes: Sequence[str] | Mapping[str, int],
     task: str = "sport",
     splits: Sequence[str] = (),
     bad_rows: BadRows = "refuse",
 ) -> Annotations:
-    r"""Read the partition files, given by name. ``classes`` are in the order of ``labels.txt``.
+    r"""Read the partition files, given by name. ``classes`` are in the order of ``labels.txt``, or have numbers.
 
     >>> text = "https://www.youtube.com/watch?v=UDqivjS-lpI 1,0\n"
     >>> parse({"test_partition.txt": text}, classes=("boomerang", "boxing")).table["label.sport"].to_pylist()
@@ -67,15 +72,16 @@ def parse(
     """
     rows = AnnotationRows.read(texts, _read_file, splits=splits, bad_rows=bad_rows)
     ids = rows.video_ids()
+    numbers = [*classes.values()] if isinstance(classes, Mapping) else range(len(classes))
     labels = multi_labels(
         rows,
         "labels",
         task,
         separator=",",
         kind="multi",
-        classes=classes,
-        keys=[str(index) for index in range(len(classes))],
-        where=f"the class list, which counts from 0 to {len(classes) - 1}",
+        classes=[*classes],
+        keys=[*map(str, numbers)],
+        where=f"the class list, which counts from {numbers[0]} to {numbers[-1]}",
     )
     rows.reject(pc.is_null(labels.column), lambda row: "no label")
     notes = [f"{len(classes)} classes; the whole set has {CLASSES}"] if len(classes) != CLASSES else []
@@ -123,7 +129,7 @@ def manifest(
         task: Name of the task.
     """
     with open_texts(annotations) as texts, open_texts([classes]) as lists:
-        names = read_classes(lists[classes], what=classes)
+        names = _read_numbered_classes(lists[classes], what=classes)
         clips = parse(texts, classes=names, task=task, splits=splits, bad_rows=flags.bad_rows)
     clips = draw_validation(clips, val, seed=seed)
     return build(clips, flags)

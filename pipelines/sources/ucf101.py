@@ -9,7 +9,7 @@ from collections.abc import Mapping
 from typing import Literal
 
 from gblend.errors import InputError
-from gblend.pipelines.annotations.class_names import class_list
+from gblend.pipelines.annotations.class_names import class_numbers
 from gblend.pipelines.annotations.clip_list import ClipList, ListedClip
 from gblend.pipelines.annotations.named_lists import pick_files
 from gblend.pipelines.annotations.splits import split_from_filename
@@ -54,14 +54,15 @@ def parse(
         raise InputError(
             "the class list classInd.txt is missing; name it with --annotations, beside the lists of the fold"
         )
-    classes = class_list(texts[class_file], what=class_file)
+    numbers = class_numbers(texts[class_file], what=class_file, first=1)
+    classes = [*numbers]
 
     def to_clip(what: str, _line: int, entry: str) -> ListedClip | str:
         match = ROW.fullmatch(entry)
         if not match or match["class"] not in classes:
             return f"{entry!r} is not CLASS/v_CLASS_gNN_cNN.avi with a class of {class_file}"
         label = match["class"]
-        if match["number"] and int(match["number"]) != classes.index(label) + 1:
+        if match["number"] and int(match["number"]) != numbers[label]:
             return f"{label} has the number {match['number']} here and another one in {class_file}"
         split = split_from_filename(re.sub("list", "_list", what))
         return ListedClip(name=match["stem"], labels=(label,), split=split, group=match["group"])

@@ -42,7 +42,7 @@ def test_every_form_of_a_class_list_gives_the_same_names(text):
     assert class_list(text, what="classes") == NAMES
 
 
-@pytest.mark.parametrize("names", [("level 1", "level 2"), ("10", "20"), ("3 point shot", "yoga")])
+@pytest.mark.parametrize("names", [("level 1", "level 2"), ("10", "20"), ("3 point shot", "yoga"), ("100 m", "200 m")])
 def test_numbers_that_belong_to_names_stay(names):
     assert class_list("\n".join(names), what="classes") == names
 
