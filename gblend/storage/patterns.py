@@ -3,6 +3,7 @@
 import glob
 import logging
 import os
+from collections.abc import Iterator, Sequence
 from pathlib import PurePosixPath
 from typing import Any
 
@@ -38,7 +39,7 @@ def is_pattern(path: str) -> bool:
 
 
 def expand_pattern(path: str) -> list[str]:
-    """Return the sorted paths that fsspec finds for a pattern, or the path itself if it exists or nothing matches.
+    """Return the sorted paths that match a pattern, or the path itself if it exists or nothing matches.
 
     As in a shell, hidden files match only a pattern that names them.
     """
@@ -68,12 +69,39 @@ def _matches(path: str) -> list[str]:
     if any("**" in part and part != "**" for part in pattern.split("/")):
         raise InputError(f"the pattern {path} has ** within a name; write it as a folder, as in **/*.mp4")
     store = Store(folder or ".")
+    if store.is_local:
+        names = {name.rstrip("/") for name in _local_matches(store.root, pattern.split("/"))} - {""}
+    else:
+        names = _remote_matches(store, pattern)
+    # ** finds folders and also their files, which must not count twice.
+    parents = {str(parent) for name in names for parent in PurePosixPath(name).parents}
+    return [folder + name for name in sorted(names) if name.rstrip("/") not in parents]
 
+
+def _remote_matches(store: Store, pattern: str) -> list[str]:
     def find(fs: Any, root: str) -> list[str]:
         return fs.glob(f"{glob.escape(root.rstrip('/'))}/{pattern}")
 
     names = [match.lstrip("/").removeprefix(store.root.strip("/")).lstrip("/") for match in store.request("", find)]
-    names = [name for name in names if name and ("/." in f"/{pattern}" or "/." not in f"/{name}")]
-    # ** finds folders and also their files, which must not count twice.
-    parents = {str(parent) for name in names for parent in PurePosixPath(name).parents}
-    return [folder + name for name in sorted(names) if name.rstrip("/") not in parents]
+    return [name for name in names if name and ("/." in f"/{pattern}" or "/." not in f"/{name}")]
+
+
+def _local_matches(folder: str, parts: Sequence[str]) -> Iterator[str]:
+    """Yield the paths below a folder that match the parts of a pattern, as in Bash with ``globstar``.
+
+    ``**`` matches a link to a folder, but does not descend further, which could go on for ever. fsspec enters no link,
+    and `glob.glob` all of them.
+    """
+    if not parts:
+        yield ""
+        return
+    if not os.path.isdir(folder):
+        return
+    first, *rest = parts
+    if first in ("", "**"):
+        yield from _local_matches(folder, rest)
+    for name in glob.glob(first.replace("[^", "[!"), root_dir=folder):
+        path = os.path.join(folder, name)
+        descends = first == "**" and os.path.isdir(path) and not os.path.islink(path)
+        for inner in _local_matches(path, parts if descends else rest):
+            yield f"{name}/{inner}"

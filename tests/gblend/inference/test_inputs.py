@@ -140,7 +140,7 @@ def test_a_line_of_standard_input_is_no_pattern(run, photos, monkeypatch, capsys
 
 def test_a_pattern_is_listed_once(run, tmp_path, monkeypatch):
     listed = []
-    monkeypatch.setattr("fsspec.implementations.local.LocalFileSystem.glob", lambda _, path: listed.append(path) or [])
+    monkeypatch.setattr("glob.glob", lambda name, root_dir: listed.append(f"{root_dir}/{name}") or [])
     assert main(["predict", run.path, f"{tmp_path}/*.png"]) == 1
     assert listed == [f"{tmp_path}/*.png"]
 
