@@ -26,7 +26,7 @@ from gblend.api.begun_work import started_settings
 from gblend.api.encoder_windows import with_windows_of_encoders
 from gblend.api.gpus import gpu_settings
 from gblend.api.pretrained_dataset import check_features
-from gblend.api.source_settings import with_source_run, with_stored_network
+from gblend.api.source_settings import warn_of_replaced_sizes, with_source_run, with_stored_network
 from gblend.api.training_clips import choose_training_clips, has_choice_of_clips
 from gblend.api.weight_settings import (
     warn_of_other_windows,
@@ -125,7 +125,10 @@ def resolve_settings(
     traced = with_network_of_weights(traced, begun, trained)
     traced = with_width_of_audio_weights(traced, begun)
     if traced.config.init:
+        given = traced.config
         traced = with_source_run(traced, begun, info, data, out=out, has_folds=bool(fold_column))
+        if not begun and not isinstance(recipe, str | ChangedRecipe):
+            warn_of_replaced_sizes(given, traced.config)
     elif not begun or APPLIES_TO in begun:  # Work without this setting trains such encoders whole.
         traced = with_weight_files(traced)
     if begun:

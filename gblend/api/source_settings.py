@@ -7,13 +7,13 @@ from gblend.config import InputConfig, TrainConfig
 from gblend.config.model_config import EPS, POOLING
 from gblend.config.origins import Origin, TracedConfig
 from gblend.config.settings import flatten_settings, nest_settings, setting_of, with_defaults
-from gblend.config.versions import VERSION_KEY
+from gblend.config.versions import BASE_RECIPE, VERSION_KEY, former_model
 from gblend.data.clip_index import resolve_modalities
 from gblend.data.embedding_source import read_embedding_sources
 from gblend.errors import InputError
 from gblend.methods import find_method
 from gblend.methods.own_settings import TRAIN_ON
-from gblend.recipes import features
+from gblend.recipes import RECIPES, features
 from gblend.results.run_notes import require_useful
 from gblend.runs.finished_runs import FinishedRun, read_run
 from gblend.runs.identity.dataset_location import is_copy_of_dataset
@@ -55,6 +55,9 @@ def with_source_run(
         stored, keeps_holdout = with_defaults(run.config), is_copy_of_dataset(path, run.config, data)
         source = find_method(run.result.method).configure(network_config(stored))
     settings = {name: setting_of(source, name) for name in INHERITED}
+    if begun:  # It may have chosen a size that is the recipe's today, and so looks like no choice.
+        sizes = former_model(begun[VERSION_KEY], recipe=begun[BASE_RECIPE])
+        settings |= {name: begun[name] for name in sizes if begun.get(name) == setting_of(traced.config, name)}
     if begun and begun[VERSION_KEY] < 5:
         settings |= {name: setting_of(source, name) for name in FORMERLY_INHERITED}
     else:
@@ -79,6 +82,17 @@ def with_source_run(
         begun.get(STANDARDIZED, ()) if begun or run is None else _loaded_columns(run, source, traced.config, info, data)
     )
     return traced.set({Origin.SOURCE: {STANDARDIZED: [name for name in kept if name in modalities]}})
+
+
+def warn_of_replaced_sizes(given: TrainConfig, inherited: TrainConfig) -> None:
+    """Warn if the source run replaces sizes that a program may have chosen before they became the recipe's."""
+    sizes = {name: setting_of(given, name) for name in former_model(6, recipe=given.base_recipe)}
+    replaced = [f"{name}={size}" for name, size in sizes.items() if setting_of(inherited, name) != size]
+    if replaced and given.base_recipe in RECIPES:
+        logger.warning(
+            f"note: the model of init replaces {', '.join(replaced)}, which equal the recipe's; to keep such a value, "
+            f'name it in the method, as in method="equal({replaced[0]})"'
+        )
 
 
 def _source_directory(path: str, begun: dict[str, Any], data: str) -> str:

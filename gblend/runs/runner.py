@@ -17,7 +17,7 @@ import torch
 
 from gblend.config import ComputeConfig, TrainConfig
 from gblend.config.settings import Settings
-from gblend.config.versions import VERSION, VERSION_KEY
+from gblend.config.versions import VERSION_KEY
 from gblend.data.batches import passes_per_epoch
 from gblend.data.run_data import RunData
 from gblend.data.split import untrained_classes
@@ -48,6 +48,7 @@ from gblend.runs.identity.run_files import (
     read_result,
     run_settings,
     settings_to_keep,
+    version_of_new_run,
 )
 from gblend.runs.identity.seen_clips import seen_in_training, write_seen
 from gblend.runs.make_trainer import prepare_trainer
@@ -120,7 +121,8 @@ class Runner:
     objectives: Mapping[int, float] | None = None
     """A further curve for log services, by epoch, to which ``after_epoch`` adds the value of each epoch."""
     settings_version: int | None = None
-    """Settings version for new runs (`gblend.config.versions`); None is today's. An earlier one brings its rules."""
+    """Settings version for new runs (`gblend.config.versions`). An earlier one brings its rules.
+    None is today's, unless ``group`` or the needed runs are of release 0.7.0 or earlier."""
 
     def __post_init__(self) -> None:
         if self.data.inputs is not None:
@@ -146,7 +148,9 @@ class Runner:
 
     def _run(self, spec: RunSpec, directory: str, needed: Mapping[str, str]) -> RunResult:
         settings = run_settings(spec, self.config, self.data, self.data_path)
-        settings[VERSION_KEY] = self.settings_version or VERSION
+        settings[VERSION_KEY] = self.settings_version or version_of_new_run(
+            self.config, group=self.group, needed=needed.values()
+        )
         finished = finished_run(directory, settings, self.data.checksums)
         # Another node may not have downloaded the weights yet, and so lack their checksum.
         settings = json.loads(

@@ -17,6 +17,7 @@ import ray
 from gblend.config import BlendConfig, TrainConfig
 from gblend.config.roles import Role, names_with
 from gblend.config.settings import settings_to_hash
+from gblend.config.versions import VERSION
 from gblend.data.run_data import load_run_data, without_test
 from gblend.methods import Online, RunSpec, needed_runs
 from gblend.networks import distributed
@@ -93,6 +94,7 @@ class TrialTask:
             logs_scores=True,
             group=self.group,
             objectives=evaluator.objectives,
+            settings_version=VERSION,  # The configuration has the rules of a begun search as settings.
         )
         try:
             runner.run(self.run, self.directory, self.needed)

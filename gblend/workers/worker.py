@@ -29,6 +29,7 @@ import torch
 
 from gblend.config import ComputeConfig
 from gblend.config.custom_code import is_user_file
+from gblend.config.versions import VERSION
 from gblend.data.run_data import RunData, load_run_data, without_test
 from gblend.data.shared_loader import LoaderSettings, describe_reading
 from gblend.errors import GblendError
@@ -86,6 +87,7 @@ class WorkerProcess:
                 label=plan.label,
                 logs_scores=True,
                 group=plan.group,
+                settings_version=VERSION,  # The plan has the rules of begun work as settings.
             )
             self._opened = plan, runner
         return self._opened[1]

@@ -7,7 +7,7 @@ from typing import Any, TypeVar
 
 from gblend.config import TrainConfig
 from gblend.config.roles import Role, names_with
-from gblend.config.settings import flatten_settings
+from gblend.config.settings import RULES, flatten_settings, settings_to_repeat
 from gblend.config.versions import VERSION, VERSION_KEY, version_of
 from gblend.data.run_data import RunData
 from gblend.errors import InputError
@@ -15,7 +15,7 @@ from gblend.methods import RunSpec
 from gblend.runs.identity.dataset_location import DatasetLocation, describe_other_dataset, warn_of_replaced_contents
 from gblend.runs.identity.same_work import CODE, code_checksums, work_changes
 from gblend.runs.identity.starting_weights import describe_weights, source_path
-from gblend.schemas.run import CONFIG_FILE, RESULT_FILE, RunResult, run_result
+from gblend.schemas.run import CONFIG_FILE, RESULT_FILE, SEARCH_FILE, RunResult, run_result
 from gblend.scoring.compared_by import as_compared
 from gblend.storage.documents import read_object
 from gblend.storage.files import delete, exists, list_directory
@@ -37,6 +37,9 @@ A stopped run can resume with it after a correction."""
 
 NO_IDENTITY = (*names_with(TrainConfig, Role.NO_IDENTITY), "blend.probe_pass", VERSION_KEY, ANNOTATIONS)
 """Entries of ``config.json`` that do not identify a run. ``probe_pass`` is the former name of ``probes``."""
+
+WITHOUT_RULES = 5
+"""The last settings version without automatic rules."""
 
 HOLDOUT_LIMIT = "holdout_max_clips"
 """Setting of ``blend`` that does not identify a run: where it changes V, it also changes ``data_fingerprint``."""
@@ -75,6 +78,22 @@ def identifying_settings(settings: Mapping[str, Any]) -> dict[str, Any]:
         return {key: identifying(v, f"{prefix}{key}.") if isinstance(v, Mapping) else v for key, v in kept.items()}
 
     return identifying(settings, "")
+
+
+def version_of_new_run(config: TrainConfig, *, group: str, needed: Iterable[str]) -> int:
+    """Return the settings version of a run, given its comparison or search and the runs that it builds on.
+
+    Beside runs from before the automatic rules, it trains as they did, unless its settings choose among the rules.
+    """
+    if settings_to_repeat(TrainConfig(name=config.name), config).keys() & set(RULES):
+        return VERSION
+    files = [f"{directory}/{CONFIG_FILE}" for directory in needed]
+    if group:
+        files.append(f"{group}/{SEARCH_FILE}")
+        for folder in (f"{group}/runs", f"{group}/probes"):
+            files += [f"{folder}/{name}/{CONFIG_FILE}" for name in list_directory(folder)]
+    is_earlier = any(version_of(read_object(file)) <= WITHOUT_RULES for file in files if exists(file))
+    return WITHOUT_RULES if is_earlier else VERSION
 
 
 def settings_to_keep(directory: str, settings: dict[str, Any]) -> dict[str, Any]:

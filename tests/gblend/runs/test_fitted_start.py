@@ -2,6 +2,7 @@
 
 import json
 import math
+import os
 from dataclasses import replace
 
 import pytest
@@ -9,6 +10,7 @@ import torch
 
 import gblend as gb
 from gblend.api.settings import resolve_config
+from gblend.data.run_data import load_run_data
 from gblend.methods import RunSpec
 from gblend.networks.backbones.encoder import load_backbone, train_as_measured
 from gblend.networks.make_model import make_model
@@ -228,6 +230,17 @@ def test_new_runs_of_a_comparison_that_an_earlier_release_began_train_like_its_o
     begin_as_earlier_release(compare, tmp_path / "runs" / "equal-s0")
     compare()
     assert [result_of(tmp_path / "runs" / f"equal-s{seed}").kept_epoch for seed in (0, 1)] == [None, None]
+
+
+@pytest.mark.parametrize(("version", "kept_epoch"), [(5, None), (7, 0)])
+def test_a_runner_adds_runs_that_train_like_those_of_their_group(vectors, tmp_path, version, kept_epoch):
+    begun = tmp_path / "runs/equal-s0"
+    begin_as_earlier_release(lambda: gb.fit(vectors, SPOILED, out=begun, compute=HERE), begun, version)
+    config = SPOILED.with_settings({"modalities": ["a", "b"]})
+    data = os.fspath(vectors)
+    runner = gb.Runner(data=load_run_data(data, config), config=config, data_path=data, group=str(tmp_path))
+    for _ in ("train", "read"):
+        assert runner.run(gb.RunSpec(method="equal", seed=1), f"{tmp_path}/runs/equal-s1").kept_epoch == kept_epoch
 
 
 def test_a_run_that_an_earlier_release_stopped_in_its_first_needed_run_keeps_its_rules(vectors, tmp_path):

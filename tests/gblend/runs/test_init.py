@@ -270,3 +270,14 @@ def test_a_search_and_its_spread_probes_start_from_the_source(data, source, ray_
         assert_continues(gb.fit(data, config, schedule=search, init=search, out=probes), gb.load_run(search))
     shared, spread = (json.loads(Path(run, "weights.jsonl").read_text()) for run in ("shared", "spread"))
     assert shared["overfitting"] == spread["overfitting"]
+
+
+def test_a_width_that_equals_the_recipes_stays_in_begun_work_and_is_not_replaced_silently(data, lines):
+    config = SOURCE.with_settings({"modalities": ["logmel"], "model.audio_width": 16})
+    gb.fit(data, config.with_settings({"model.audio_width": 8}), method="uni:logmel", out="narrow")
+    config = config.with_settings({"init": "narrow"})
+    assert resolve_config(config, data=data, out="new").model.audio_width == 8
+    assert any("(model.audio_width=16)" in line for line in lines)
+    Path("begun").mkdir()
+    Path("begun/config.json").write_text(json.dumps(config.to_json() | {"settings_version": 6}))
+    assert resolve_config(config, data=data, out="begun").model.audio_width == 16
