@@ -3,6 +3,7 @@
 import logging
 from collections.abc import Iterator
 from contextlib import nullcontext
+from dataclasses import replace
 from functools import partial
 
 import torch
@@ -42,6 +43,9 @@ def predict_inputs(inputs: Inputs, model: LoadedModel, job: DecodeJob, views: Vi
         uses_batches = model.device == "cuda" and inputs.total != 1
         predict = predict_on_gpu if uses_batches else partial(predict_files, looks_ahead=True)
         predictions = predict_by_download([*inputs.sources], partial(predict, model=model, job=job, views=views))
+    # With the tasks, a table of nothing but failed clips has the columns of any other.
+    tasks = model.trained.inputs.by_key
+    predictions = (each if each.tasks else replace(each, tasks=tasks) for each in predictions)
     return with_progress(predictions, model.trained.model.modalities, inputs.total)
 
 

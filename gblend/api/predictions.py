@@ -10,7 +10,7 @@ import pyarrow as pa
 from gblend.aliases import old_names
 from gblend.api.tabular import Tabular, TabularList
 from gblend.errors import JobError
-from gblend.inference.formats import NUMBER, TEXT, clip_columns, needs_note_column
+from gblend.inference.formats import NUMBER, TEXT, clip_columns
 from gblend.inference.parquet.directory import read_parts
 from gblend.inference.prediction import THRESHOLD, Prediction
 from gblend.schemas.heads import head_name
@@ -27,7 +27,7 @@ class Predictions(TabularList[Prediction]):
         """Return a row for each file, with its label, the probability, and the error if there is one.
 
         A multi-label task adds ``labels``, with all predicted classes, and a column ``probability.CLASS`` for each.
-        If some file is damaged, the last column is ``note``.
+        The last column is ``note``. The columns do not depend on the files, so tables of batches can be joined.
         """
         schema = pa.schema({"file": TEXT, **clip_columns(self), "label": TEXT, "probability": NUMBER, "error": TEXT})
         columns = {field.name: pa.array([getattr(each, field.name) for each in self], field.type) for field in schema}
@@ -38,8 +38,7 @@ class Predictions(TabularList[Prediction]):
                 columns[head_name(key, "labels")] = pa.array(labels, pa.list_(TEXT))
                 for name in task.classes:
                     columns[head_name(key, f"probability.{name}")] = pa.array([row.get(name) for row in rows], NUMBER)
-        if needs_note_column(self):
-            columns["note"] = pa.array([each.note or None for each in self], TEXT)
+        columns["note"] = pa.array([each.note or None for each in self], TEXT)
         return pa.table(columns)
 
 

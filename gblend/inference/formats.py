@@ -36,7 +36,7 @@ def prediction_table(predictions: Sequence[Prediction], tasks: Mapping[str, Task
 
 def prediction_rows(predictions: Sequence[Prediction]) -> list[list[Any]]:
     """Return a row of titles, and a row for each file: the most probable class, and the probability of every class."""
-    tasks = next((prediction.tasks for prediction in predictions if prediction.tasks), {})
+    tasks = next((prediction.tasks for prediction in predictions if prediction.outputs), {})
     titles = [head_name(key, name) for key, task in tasks.items() for name in ("class", *task.classes)]
     names = ["file", *clip_columns(predictions)]
     rows: list[list[Any]] = [[*names, *titles, "error"]]
@@ -59,7 +59,7 @@ def prediction_rows(predictions: Sequence[Prediction]) -> list[list[Any]]:
 def needs_note_column(predictions: Sequence[Prediction]) -> bool:
     """Whether some file is damaged.
 
-    Tables of intact files have no such column, because programs may take all but the last one for the classes.
+    The CSV of intact files has no such column, because programs may take all but the last one for the classes.
     """
     return any("damaged" in each.note_kinds for each in predictions)
 

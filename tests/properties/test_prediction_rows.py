@@ -118,6 +118,7 @@ def test_every_output_tells_of_a_truncated_file(run, tmp_path, capsys, seed):
     assert titles == ["file", "class", "chord", "note", "error", "note_"]
     assert [row[4] for row in rows] == ["", ""]
     predictions = run.predict(files)
+    assert run.predict(whole).to_arrow().schema == predictions.to_arrow().schema
     outputs = {
         "csv": rows,
         "text": printed.out.splitlines()[:2],
