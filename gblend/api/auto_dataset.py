@@ -29,6 +29,7 @@ from gblend.errors import InputError
 from gblend.pipelines.annotations.files import are_media
 from gblend.pipelines.annotations.notes import LeftOutNote, SplitNote
 from gblend.pipelines.annotations.table import BadRowsError
+from gblend.pipelines.annotations.table_splits import find_tables, names_divide
 from gblend.pipelines.decoding.clip_types import SPARSE_LIMITS, DecodeLimits
 from gblend.pipelines.manifest import DrawnSplits
 from gblend.pipelines.media.root import MediaRoot
@@ -87,7 +88,12 @@ def read_source(
         )
     root = path_text(media.url or root_of_table(path or ""))
     words = ["manifest", "csv", "--annotations", path or "TABLE", "--videos", root, *flags]
-    words += ["--val", f"{val}", "--test", f"{FRACTION}"]
+    tables = source if isinstance(source, list | tuple) else [source]
+    if all(isinstance(table, str | os.PathLike) for table in tables) and names_divide(
+        find_tables([*map(path_text, tables)])
+    ):
+        options["test"] = 0.0  # A draw would replace these splits.
+    words += ["--val", f"{val}", "--test", f"{options['test']}"]
     try:
         with muted(Manifest.__module__):
             return Manifest.from_table(source, videos=root, **options), words

@@ -11,11 +11,13 @@ from dataclasses import fields
 from pathlib import Path
 from typing import Any, Literal, get_args, get_origin
 
+import numpy as np
 import pyarrow as pa
 import pyarrow.parquet as pq
 
 from gblend.api.tabular import Tabular
 from gblend.errors import InputError
+from gblend.pipelines.annotations.ray_tensors import tensors_as_lists
 from gblend.pipelines.manifest import read_manifest, write_manifest
 from gblend.pipelines.manifest_report import ManifestReport, report_path, write_report
 from gblend.pipelines.sources import SOURCES
@@ -179,14 +181,14 @@ class Manifest(Tabular):
 
 
 def as_arrow(table: Any) -> pa.Table:
-    """Convert a DataFrame, a list of records or another table. Paths become text."""
+    """Convert a DataFrame, a list of records or another table. Paths become text, and tensors lists."""
     try:
         if hasattr(table, "iloc"):
-            return _from_data_frame(table)
+            return tensors_as_lists(_from_data_frame(table))
         if isinstance(table, list | tuple) and all(isinstance(row, Mapping) for row in table):
             names = dict.fromkeys(name for row in table for name in row)
             return pa.table({str(name): _as_column([row.get(name) for row in table]) for name in names})
-        return pa.table(table)
+        return tensors_as_lists(table if isinstance(table, pa.Table) else pa.table(table))
     except (TypeError, ValueError, pa.ArrowException) as error:
         raise InputError(
             f"table must be a path, a DataFrame, a list of records or an Arrow table with typed columns ({error})"
@@ -215,12 +217,17 @@ def _from_data_frame(frame: Any) -> pa.Table:
 
 def _as_column(cells: list[Any]) -> pa.Array:
     """Convert Python objects. If Arrow has no type for them all, such as numbers among texts, they become text."""
-    cells = [_as_text(cell) for cell in cells]
+    cells = [_as_lists(_as_text(cell)) for cell in cells]
     try:
         return pa.array(cells, from_pandas=True)
     except (TypeError, OverflowError, pa.ArrowException):
         is_empty = [cell is None or (isinstance(cell, float) and math.isnan(cell)) for cell in cells]
         return pa.array([None if empty else str(cell) for cell, empty in zip(cells, is_empty, strict=True)])
+
+
+def _as_lists(value: Any) -> Any:
+    """Return an array as nested lists of vectors. Arrow takes no cell with more axes."""
+    return [*map(_as_lists, value)] if isinstance(value, np.ndarray) and value.ndim > 1 else value
 
 
 def _as_text(value: Any) -> Any:

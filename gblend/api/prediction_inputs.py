@@ -62,8 +62,7 @@ def open_inputs(given: Any, trained: TrainedNetwork, media: MediaRoot, *, limits
     elif isinstance(given, list) and given and all(map(_is_stored_table, given)):
         inputs = reader.of_files([*map(absolute, given)], media)
     elif is_records or hasattr(given, "columns") or isinstance(given, pa.RecordBatch):
-        table = given if isinstance(given, pa.Table) else as_arrow(given)
-        inputs = reader.of_table(table, media, "the table")
+        inputs = reader.of_table(as_arrow(given), media, "the table")
     elif media.url:
         raise InputError(
             "videos (--videos) is the root of the paths in a table or a manifest; leave it out, or give only tables: "
@@ -112,7 +111,7 @@ def _readable(sources: Iterable[Source], trained: TrainedNetwork) -> Iterator[So
     for source in sources:
         if source.is_tensors:
             _feature_specs(trained)
-        else:
+        elif source.failure is None:
             require_media_modalities(trained)
         yield source
 

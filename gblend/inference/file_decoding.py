@@ -75,7 +75,7 @@ class FileDecoder:
     def decode(self, sources: Sequence[Source], decoder: DecoderClient) -> Iterator[DecodedFile]:
         """Decode the clips of one file in a separate process."""
         if not sources[0].entry.uri:
-            yield from [EMPTY_FOLDER] * len(sources)
+            yield from (source.failure or EMPTY_FOLDER for source in sources)
             return
         clips = [ClipRequest(clip_id="clip", start_s=each.start_s, end_s=each.end_s) for each in sources]
         job = self.job

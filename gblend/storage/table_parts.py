@@ -1,13 +1,24 @@
 """Find the files of a table: one file, the matches of a pattern, or a directory as Ray Data and Spark write it."""
 
+import logging
+import re
 from collections.abc import Mapping
 from dataclasses import dataclass, field
+from functools import cache
 from urllib.parse import unquote
 
+from gblend.errors import StoreError
 from gblend.storage.files import Store
+from gblend.storage.paths import absolute
 from gblend.storage.patterns import expand_pattern
+from gblend.storage.store_errors import is_refused
+
+logger = logging.getLogger(__name__)
 
 NULL_PARTITION = "__HIVE_DEFAULT_PARTITION__"
+
+TABLE_LOGS = {"Delta": "_delta_log", "Hudi": ".hoodie", "Iceberg": "metadata"}
+"""Formats that keep the files of former versions, and the folder that tells which files are current."""
 
 
 @dataclass(frozen=True, kw_only=True, slots=True)
@@ -53,3 +64,28 @@ def _parts_in(folder: str, partition: Mapping[str, str | None]) -> list[TablePar
             return None
         parts += inner
     return parts
+
+
+def warn_of_deleted_rows(part: str) -> None:
+    """Warn if a file is a part of a table with versions. gblend reads all of its files, and not its log."""
+    if part.lower().endswith(".parquet") and "::" not in part and not Store(part).is_web:
+        _warn_of_log(re.sub(r"(/[^/]*=[^/]*)*/[^/]*$", "", absolute(part)))
+
+
+@cache  # A job opens its table many times.
+def _warn_of_log(folder: str) -> None:
+    roots = {"Delta": folder, "Hudi": folder}
+    if folder.endswith("/data") and not folder.endswith("://data"):
+        roots["Iceberg"] = folder.removesuffix("/data")
+    for kind, root in roots.items():
+        try:
+            names = Store(f"{root}/{TABLE_LOGS[kind]}").entries()
+        except (PermissionError, StoreError) as error:
+            if isinstance(error, StoreError) and not is_refused(error):
+                raise
+            continue  # Reading the files may be allowed all the same.
+        if any(kind != "Iceberg" or name.endswith(".metadata.json") for name in names):
+            logger.warning(
+                f"warning: all Parquet files of the {kind} table {root} are read, so deleted and outdated rows may be "
+                f"included; export it first, as with ray.data.read_{kind.lower()}(...).write_parquet(DIRECTORY)"
+            )

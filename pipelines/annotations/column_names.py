@@ -167,7 +167,8 @@ def find_columns(
     for role, (at, unit_s) in find_times(header, what=what).items():
         names[at] = role
         units_s[role] = unit_s
-    _refuse_unclear_names(header, names, what, labelled=labelled)
+    if labelled:  # Otherwise `check_unread_times` looks at the cells.
+        _refuse_unclear_names(header, names, what)
     tasks = {name: name.removeprefix(LABEL_PREFIX) for name in names if name.startswith(LABEL_PREFIX)}
     if "label" in names:
         if default_task in tasks.values():
@@ -253,27 +254,28 @@ def _task_column(name: str) -> str:
     return LABEL_PREFIX + name[len(LABEL_PREFIX) :] if name.lower().startswith(LABEL_PREFIX) else ""
 
 
-def _refuse_unclear_names(header: Sequence[str], names: Sequence[str], what: str, *, labelled: bool) -> None:
+def _refuse_unclear_names(header: Sequence[str], names: Sequence[str], what: str) -> None:
     for name, meaning in zip(header, names, strict=True):
-        meant = None if meaning or time_meaning(plain_name(name))[0] else _similar_column(name)
-        if not labelled and (meant in ("label", "split", "group") or _task_column(name)):
-            continue
-        if meant == "label" and meant not in names and sum(_similar_column(each) == meant for each in header) > 1:
+        meant = None if meaning or time_meaning(plain_name(name))[0] else similar_column(name)
+        if meant == "label" and meant not in names and sum(similar_column(each) == meant for each in header) > 1:
             raise InputError(
                 f"{what} has several columns such as {name!r}; write the classes of a clip in one column 'label', "
                 "separated by '|', or call each 'label.TASK' if they answer different questions"
             )
         if meant and meant not in names:
-            unit = ", in seconds," if meant in ("start", "end") else ""
-            raise InputError(
-                f"{what} has a column {name!r}; call it {meant!r}{unit} to have it read, or rename or remove it"
-            )
+            raise unclear_name_error(name, meant, what=what)
 
 
-def _similar_column(name: str) -> str | None:
+def unclear_name_error(name: str, meant: str, *, what: str) -> InputError:
+    """Return the error for a column that is not read, although it probably should be."""
+    unit = ", in seconds," if meant in ("start", "end") else ""
+    return InputError(f"{what} has a column {name!r}; call it {meant!r}{unit} to have it read, or rename or remove it")
+
+
+def similar_column(name: str) -> str | None:
     """Return the column that an unknown name probably means.
 
-    >>> _similar_column("spilt"), _similar_column("start of recording"), _similar_column("title")
+    >>> similar_column("spilt"), similar_column("start of recording"), similar_column("title")
     ('split', 'start', None)
     """
     plain, words = plain_name(name), re.split(r"[\W_]+", name.lower())

@@ -69,7 +69,11 @@ def frame_rates(
     )
     for at, cell in zip(folders.tolist(), cells, strict=True):
         if cell is None and default_hz is None:
-            raise InputError(f"{uri[at]} is a folder of frames whose rate the annotations lack; add --frame-rate")
+            problem = f"{uri[at]} is a folder of frames whose rate the annotations lack; add --frame-rate"
+            if not texts:
+                raise InputError(problem)
+            bad[at] = annotations.bad_row(at, problem)
+            continue
         rate_hz = default_hz if cell is None else to_rate(cell, decimal_comma=decimal_comma)
         if rate_hz is not None:
             rates[at] = rate_hz

@@ -181,6 +181,8 @@ class AnnotationRows:
         self.cells = _without_signatures(pa.concat_tables(tables, promote_options="default"))
         self.sources = tuple(sources)
         self.bad = list(bad)
+        self.rejected: dict[int, BadRow] = {}
+        """The bad rows that are among the cells, by position."""
         self.good = np.ones(self.cells.num_rows, bool)
         if not self.cells.num_rows:
             first = f"; the first of {len(bad)} bad ones: {bad[0]}" if bad else ""
@@ -222,6 +224,7 @@ class AnnotationRows:
         for position in np.flatnonzero(mask & self.good):
             row = self.cells.slice(int(position), 1).to_pylist()[0]
             self.bad.append(BadRow(source=self.sources[row["source"]], line=row["line"], reason=reason(row)))
+            self.rejected[int(position)] = self.bad[-1]
         self.good[mask] = False
 
     def require_match(self, name: str, pattern: str, reason: ReasonText) -> Any:

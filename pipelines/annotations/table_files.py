@@ -19,6 +19,7 @@ from gblend.pipelines.annotations.column_names import Columns, is_column_name
 from gblend.pipelines.annotations.columns import is_list, pc
 from gblend.pipelines.annotations.json_text import DECODER, parse_json, without_lone_surrogates
 from gblend.pipelines.annotations.labels import LABEL_SEPARATOR, NO_CLASS, join_labels
+from gblend.pipelines.annotations.ray_tensors import schema_with_lists, tensors_as_lists
 from gblend.pipelines.annotations.table import OWN_PREFIX
 from gblend.pipelines.annotations.text_files import (
     BadRow,
@@ -29,7 +30,7 @@ from gblend.pipelines.annotations.text_files import (
     to_columns,
 )
 from gblend.storage.open_file import open_file
-from gblend.storage.table_parts import TablePart, table_parts
+from gblend.storage.table_parts import TablePart, table_parts, warn_of_deleted_rows
 
 MEDIA_INSIDE = "media inside a table are not read: write the bytes of each clip to a file with its name"
 
@@ -72,6 +73,8 @@ def open_table(*paths: str) -> Iterator[TableFile]:
     A damaged file, one of another format, or one with other columns than the first is an `InputError`.
     """
     parts = [part for path in paths for part in table_parts(path)]
+    if [part.path for part in parts] != [paths[0]]:
+        warn_of_deleted_rows(parts[0].path)
     what = shorten(paths)
     is_one_file = len(parts) == 1 and not parts[0].partition
     with _open_file(parts[0].path) if is_one_file else nullcontext(_join_parts(parts, what=what)) as table:
@@ -138,9 +141,9 @@ def _open_file(path: str) -> Iterator[TableFile]:
 
         def read(columns: Sequence[str]) -> Iterator[pa.Table]:
             with _as_damage(path):
-                yield from table.read(columns)
+                yield from map(tensors_as_lists, table.read(columns))
 
-        yield TableFile(schema=table.schema, read=read)
+        yield TableFile(schema=schema_with_lists(table.schema), read=read)
 
 
 @contextmanager

@@ -45,24 +45,23 @@ from gblend.pipelines.annotations.table_files import (
     open_table,
     without_steps,
 )
+from gblend.pipelines.annotations.table_spans import check_units, read_spans
+from gblend.pipelines.annotations.table_splits import find_tables, replaced_split_notes, splits_of_tables
 from gblend.pipelines.annotations.text_files import (
     BadRow,
     Text,
     open_texts,
-    plain_name,
     table_rows,
     text_lines,
     to_columns,
 )
-from gblend.pipelines.annotations.times import has_decimal_comma, seconds_columns
-from gblend.pipelines.decoding.clip_types import DecodeLimits
+from gblend.pipelines.annotations.times import has_decimal_comma
 from gblend.pipelines.media.names import is_table
-from gblend.process.durations import duration_text
 from gblend.schemas.checks import require
-from gblend.storage.patterns import expand_pattern
+from gblend.storage.table_parts import warn_of_deleted_rows
 
-ABSOLUTE_PATH = r"^[/\\]|^[A-Za-z][A-Za-z0-9+.-]+:[^ ]"
-"""Matches absolute paths, and names that FFmpeg could take for a protocol, such as ``concat:``."""
+ABSOLUTE_PATH = r"^[/\\]|^file:/|^[A-Za-z][A-Za-z0-9+.-]*://|^concat:.*\|"
+"""Matches absolute paths, URLs and FFmpeg's lists of files. Other colons are harmless: decoders prepend the root."""
 
 PARENT_FOLDER = r"(^|[/\\])\.\.([/\\]|$)"
 """Matches paths that may lead out of the video root."""
@@ -72,15 +71,6 @@ CONTROL_CHARACTER = r"[\x00-\x08\x0e-\x1f\x7f]"
 
 MAX_TABLES = 1 << 15
 """The column ``source`` has 16 bits."""
-
-SHORTEST_S = 0.03
-"""If all clips are shorter, their times are in another unit."""
-
-LONGEST_FILE_S, LONGEST_CLIP_S = 12 * 3600.0, DecodeLimits().max_duration_s
-"""If a time or the usual length of a clip exceeds these, they are probably in another unit."""
-
-RATE = "fps|framerate|samplerate|samplingrate|samplingfrequency|sr"
-"""Matches plain names of columns with the number of frames or samples in a second."""
 
 LIST_AS_TEXT = r"^(\[.+\]|\{.*\})$"
 """Matches lists as text that `read_lists` could not read."""
@@ -100,32 +90,64 @@ def from_csv(
 ) -> Annotations:
     """Read annotations from paths, fsspec URLs or patterns, as one table. The content tells the format.
 
-    Without ``needs_split``, a table may lack that column, and its splits are null.
+    A table without a column of splits has the split in its name. Without ``needs_split``, the caller draws them
+    instead, and they are null.
     """
-    given = [path] if isinstance(path, str) else path
-    paths = [match for each in given for match in expand_pattern(each)]
-    cells, columns, bad = read_tables(paths, default_task=default_task, videos=videos)
-    columns = columns if needs_split else replace(columns, lacks_split="")
+    paths = find_tables([path] if isinstance(path, str) else path)
+    tables = _read_each(paths, default_task=default_task, videos=videos)
+    if needs_split or not all(columns.lacks_split for _, columns, _ in tables):
+        tables, notes = _with_named_splits(tables, paths)
+    else:
+        notes = replaced_split_notes(paths)
+    cells, columns, bad = _join_tables(tables, paths)
+    columns = replace(columns, lacks_split="", notes=(*columns.notes, *notes))
     return to_annotations(cells, columns, bad, sources=paths, bad_rows=bad_rows, videos=videos)
 
 
-def read_tables(paths: Sequence[str], *, default_task: str = "label", videos: str = "", labelled: bool = True) -> Cells:
+def read_tables(paths: Sequence[str], **options: Any) -> Cells:
     """Join the `read_cells` of tables whose columns mean the same. The column ``source`` is an index into ``paths``."""
+    return _join_tables(_read_each(paths, **options), paths)
+
+
+def _read_each(paths: Sequence[str], **options: Any) -> list[Cells]:
     require(0 < len(paths) <= MAX_TABLES, "the number of tables", f"1 to {MAX_TABLES} (a directory is one)", len(paths))
-    tables = list[pa.Table]()
-    meanings = list[Columns]()
-    bad = list[BadRow]()
-    for source, path in enumerate(paths):
-        cells, columns, bad_of_table = read_cells(path, default_task=default_task, videos=videos, labelled=labelled)
-        if meanings and (others := _read_columns(columns) ^ _read_columns(meanings[0])):
+    if len(paths) > 1:
+        warn_of_deleted_rows(paths[0])
+    return [read_cells(path, **options) for path in paths]
+
+
+def _with_named_splits(tables: Sequence[Cells], paths: Sequence[str]) -> tuple[list[Cells], list[str]]:
+    """Add the column ``split`` to the tables that lack it, and return a note on that."""
+    splits = splits_of_tables(paths)
+    completed = list[Cells]()
+    named = list[str]()
+    for (cells, columns, bad), path, split in zip(tables, paths, splits, strict=True):
+        if columns.lacks_split:
+            if not any(splits) and all(each.lacks_split for _, each, _ in tables):
+                raise InputError(columns.lacks_split)
+            if not split:  # A draw would mix the splits of the others.
+                raise InputError(f"{path} has no column 'split'; add one, or put train, val or test into its name")
+            cells = cells.append_column("split", pa.repeat(pa.scalar(split), cells.num_rows))
+            columns = replace(columns, names=(*columns.names, "split"))
+            named.append(f"{path} is {split}")
+        completed.append((cells, columns, bad))
+    return completed, [f"the names of the tables give their splits: {shorten(named)}"] if named else []
+
+
+def _join_tables(tables: Sequence[Cells], paths: Sequence[str]) -> Cells:
+    _, first, _ = tables[0]
+    numbered = list[pa.Table]()
+    for source, (cells, columns, _) in enumerate(tables):
+        if others := _read_columns(columns) ^ _read_columns(first):
             names = shorten(sorted({name for name, _ in others}))
-            raise InputError(f"{paths[0]} and {path} differ in {names}; give all tables the same columns and units")
+            raise InputError(
+                f"{paths[0]} and {paths[source]} differ in {names}; give all tables the same columns and units"
+            )
         numbers = pa.repeat(pa.scalar(source, pa.int16()), cells.num_rows)
-        tables.append(cells.set_column(cells.column_names.index("source"), "source", numbers))
-        meanings.append(columns)
-        bad += bad_of_table
-    notes = dict.fromkeys(note for columns in meanings for note in columns.notes)
-    return pa.concat_tables(tables, promote_options="default"), replace(meanings[0], notes=tuple(notes)), bad
+        numbered.append(cells.set_column(cells.column_names.index("source"), "source", numbers))
+    notes = dict.fromkeys(note for _, columns, _ in tables for note in columns.notes)
+    bad = [row for _, _, rows in tables for row in rows]
+    return pa.concat_tables(numbered, promote_options="default"), replace(first, notes=tuple(notes)), bad
 
 
 def _read_columns(columns: Columns) -> set[tuple[str, float | None]]:
@@ -239,10 +261,10 @@ def _json_cells(
 def to_annotations(
     cells: pa.Table, columns: Columns, bad: list[BadRow], *, sources: Sequence[str], bad_rows: BadRows, videos: str
 ) -> Annotations:
-    """Check and convert the cells of the tables ``sources``, for a manifest or for a prediction."""
+    """Check and convert the cells of the tables ``sources`` for a manifest."""
     if columns.lacks_split:
         raise InputError(columns.lacks_split)
-    if is_table(videos) and columns.tasks and cells.num_rows:  # A prediction has no tasks, and keeps every row.
+    if is_table(videos) and cells.num_rows:
         cells = without_steps(cells)
     rows = AnnotationRows([cells], sources=sources, bad=bad, bad_rows=bad_rows)
     table, notes = check_cells(rows, columns, videos=videos)
@@ -258,77 +280,44 @@ def check_cells(rows: AnnotationRows, columns: Columns, *, videos: str = "") -> 
     for name in columns.tasks:
         rows.cells = rows.cells.set_column(rows.cells.column_names.index(name), name, read_lists(rows[name]))
     _reject_odd_text(rows, columns)
-    path = rows["path"]
-    is_absolute = pc.match_substring_regex(path, ABSOLUTE_PATH)
-    if pc.any(is_absolute).as_py() and not is_table(videos):
-        path = pc.if_else(is_absolute, without_root(path, videos), path)
-    rows.reject(pc.equal(path, ""), lambda row: "path is empty")
+    path = read_paths(rows, videos=videos)
     if not (columns.events or is_table(videos)):  # In a table of features, they are names of clips.
-        rows.reject(
-            pc.match_substring_regex(path, f"{ABSOLUTE_PATH}|{PARENT_FOLDER}"),
-            lambda row: (
-                f"path {row['path']!r} is not a plain path below the video root{f' {videos}' if videos else ''}; "
-                "correct it, or name its root with --videos"
-            ),
-        )
+        reject_outside_root(rows, path, videos=videos)
     split = rows.splits() if "split" in columns.names else pa.nulls(len(path), pa.string())
-    start_s, end_s = _read_spans(rows, columns)
-    if "duration" in columns.units_s:
-        is_empty = pc.equal(end_s, pc.fill_null(start_s, 0.0))
-        rows.reject(is_empty, lambda row: f"duration must be above 0, got {row['duration']!r}")
-    rows.require_spans(start_s, end_s)
-    length_s = pc.subtract(end_s, pc.fill_null(start_s, 0.0))
-    longest_s = pc.max(length_s).as_py()
-    if longest_s and 0 < longest_s < SHORTEST_S:
-        raise InputError(
-            f"{rows.sources[0]} has no clip as long as an image ({SHORTEST_S:g} s); write start and end in seconds, "
-            "not in parts of a day, as spreadsheets store times"
-        )
-    notes = _time_notes(start_s, end_s, length_s) or _rate_notes(rows, columns)
+    start_s, end_s = read_spans(rows, columns)
+    notes = check_units(rows, columns, start_s, end_s)
     table = {
         "name": path,
         "split": split,
         "start_s": start_s,
         "end_s": end_s,
-        "length_s": length_s,
-        "clip_id": path if is_table(videos) and columns.tasks else empty_to_null(rows["id"]),
+        "length_s": pc.subtract(end_s, pc.fill_null(start_s, 0.0)),
+        "clip_id": path if is_table(videos) else empty_to_null(rows["id"]),
         "group": empty_to_null(rows["group"]),
         **{name: empty_to_null(rows[name]) for name in rows.cells.column_names if name.startswith(OWN_PREFIX)},
     }
     return table, notes
 
 
-def _read_spans(rows: AnnotationRows, columns: Columns) -> tuple[Any, Any]:
-    """Return start and end of every row in seconds, and reject rows whose cells are no times."""
-    seconds = seconds_columns(rows, columns.units_s)
-    start_s, end_s = (seconds.get(name, pa.nulls(len(rows.good), pa.float64())) for name in ("start", "end"))
-    return start_s, pc.add(pc.fill_null(start_s, 0.0), seconds["duration"]) if "duration" in seconds else end_s
+def read_paths(rows: AnnotationRows, *, videos: str) -> Any:
+    """Return the paths of all rows, absolute ones without the root, and reject empty ones."""
+    path = rows["path"]
+    is_absolute = pc.match_substring_regex(path, ABSOLUTE_PATH)
+    if pc.any(is_absolute).as_py() and not is_table(videos):
+        path = pc.if_else(is_absolute, without_root(path, videos), path)
+    rows.reject(pc.equal(path, ""), lambda row: "path is empty")
+    return path
 
 
-def _time_notes(start_s: Any, end_s: Any, length_s: Any) -> list[str]:
-    """Return a note about times that are probably no seconds, because media files are shorter."""
-    last_s = max(pc.max(times_s).as_py() or 0.0 for times_s in (start_s, end_s))
-    usual_s = pc.approximate_median(length_s).as_py() or 0.0
-    if last_s < LONGEST_FILE_S and usual_s < LONGEST_CLIP_S:
-        return []
-    return [
-        f"clips last {duration_text(usual_s)} and begin or end up to {duration_text(last_s)} after the start of their "
-        "file; times must be seconds, so divide them if they count milliseconds, frames or samples"
-    ]
-
-
-def _rate_notes(rows: AnnotationRows, columns: Columns) -> list[str]:
-    """Return a note about whole numbers beside a column with a rate, because they may count frames or samples."""
-    rates = [name for name in columns.kept if re.fullmatch(RATE, plain_name(name.removeprefix(OWN_PREFIX)))]
-    times = [name for name, unit_s in columns.units_s.items() if unit_s == 1.0]
-    if not rates or not times:
-        return []
-    if not all(pc.all(pc.match_substring_regex(rows[name], r"^\d*(\.0*)?$")).as_py() for name in times):
-        return []
-    return [
-        f"{' and '.join(times)} are read as seconds; if they count frames or samples, divide them by "
-        f"{rates[0].removeprefix(OWN_PREFIX)!r}"
-    ]
+def reject_outside_root(rows: AnnotationRows, path: Any, *, videos: str) -> None:
+    """Reject the rows whose path, from `read_paths`, may lead out of the root."""
+    rows.reject(
+        pc.match_substring_regex(path, f"{ABSOLUTE_PATH}|{PARENT_FOLDER}"),
+        lambda row: (
+            f"path {row['path']!r} is not a plain path below the video root{f' {videos}' if videos else ''}; "
+            "correct it, or name its root with --videos"
+        ),
+    )
 
 
 def read_labels(rows: AnnotationRows, name: str, task: str, notes: list[str]) -> Labels:

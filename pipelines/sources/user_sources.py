@@ -48,11 +48,12 @@ def _csv(
 
     Args:
         annotations: Tables with the same columns: files, directories of Parquet files or patterns, as paths or fsspec
-            URLs.
+            URLs. Without a column of splits, names such as train.csv and test.csv give them.
         flags: Paths and checks. The videos may be a table of features instead.
         task: Name of the task of the column "label".
         val: Share of the training clips that become validation, in whole groups, if the table has no val.
-        test: Fraction of each class for testing, in whole groups, if the table has no column of splits.
+        test: Fraction of each class for testing, in whole groups, if the table has no column of splits. All splits
+            are then drawn, whatever the tables are called.
     """
     clips = from_csv(annotations, default_task=task, bad_rows=flags.bad_rows, videos=flags.videos, needs_split=not test)
     drawn = {"val": val, "test": test} if clips.table["split"].null_count else None

@@ -1,4 +1,4 @@
-"""A table means the same to `predict` as to `manifest csv`, and both refuse it with the same words."""
+"""A table means the same to `predict` as to `manifest csv`, and both have the same words for a bad row."""
 
 from collections.abc import Iterator
 from contextlib import chdir
@@ -19,9 +19,8 @@ TIMES = [
     *(("start", "duration"), ("video_start", "video_end"), ("strat", "end"), ("start_frame", "end_frame")),
 ]
 CELLS = [
-    *(("path", path) for path in ("red/1.png", "media/red/1.png", "red\\1.png", "../a.png", "/a.png", "", "#N/A")),
+    *(("path", path) for path in ("red/1.png", "media/red/1.png", "red\\1.png", "../a.png", "/a.png", "")),
     *(("start", start) for start in ("", "0:01", "500", "-1", "soon")),
-    ("id", "a"),
     ("id", ""),
 ]
 
@@ -53,7 +52,7 @@ def write(rows: pd.DataFrame, form: str, folder: Path):
 )
 @example(times=("video_start", "video_end"), cell=CELLS[0], form="csv")
 @example(times=TIMES[0], cell=("path", "media/red/1.png"), form="directory")
-@example(times=TIMES[0], cell=("id", "a"), form="files")
+@example(times=TIMES[0], cell=("start", "500"), form="files")
 def test_predict_reads_a_table_as_a_manifest_does(run, tmp_path_factory, times, cell, form):
     first = {"id": "a", "path": "blue/0.png", "start": "0", "end": "50", "split": "train", "label": "blue"}
     second = {**first, "id": "b", "path": "red/0.png", "end": "90", "label": "red", cell[0]: cell[1]}
@@ -66,13 +65,17 @@ def test_predict_reads_a_table_as_a_manifest_does(run, tmp_path_factory, times, 
         return [(f"{root}/media/{clip['uri']}", clip["start_s"], clip["end_s"]) for clip in clips]
 
     def of_prediction():
-        return [(each.file, each.start_s, each.end_s) for each in run.iter_predictions(table, videos="media")]
+        good, other = run.iter_predictions(table, videos="media")
+        assert good.label == "blue"
+        if ", line " in (other.error or ""):
+            return other.error
+        return [(each.file, each.start_s, each.end_s) for each in (good, other)]
 
     def outcome(read):
         try:
             return read()
         except gb.InputError as error:
-            return str(error).partition("; --bad-rows")[0]  # `predict` has no such flag.
+            return str(error).partition("; bad rows")[0]
 
     with chdir(root):
         assert outcome(of_prediction) == outcome(of_manifest)

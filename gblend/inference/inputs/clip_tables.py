@@ -1,10 +1,11 @@
 """The clips that a manifest or a user's table lists, as sources to predict. They need neither labels nor splits.
 
-A table is read and refused by the functions that make a manifest. Unlike in a manifest, every row stays: a row with a
-missing file fails when it is predicted, and a repeated row is predicted again.
+A table is read by the functions that make a manifest. Unlike in a manifest, every row stays: a bad row fails alone when
+it is predicted, and ids and rows may repeat. A whole table is refused only if it would be misread.
 """
 
 import logging
+import re
 from collections.abc import Sequence
 from dataclasses import replace
 from typing import Any
@@ -12,21 +13,27 @@ from typing import Any
 import numpy as np
 import pyarrow as pa
 
-from gblend.errors import InputError
 from gblend.inference.inputs.sources import Source
 from gblend.pipelines.annotations.audio_files import folders_near, pair_audio, pairs_by_stem
 from gblend.pipelines.annotations.column_names import COMMON_NAMES
-from gblend.pipelines.annotations.columns import empty_to_null, pc, to_array, to_mask
+from gblend.pipelines.annotations.columns import empty_to_null, pc, to_array
 from gblend.pipelines.annotations.frame_folders import explain_frames
 from gblend.pipelines.annotations.frame_rates import folders_of_table, frame_rates
 from gblend.pipelines.annotations.match_files import match_files, to_plain_paths, without_root
 from gblend.pipelines.annotations.notes import ColumnsNote
-from gblend.pipelines.annotations.table import OWN_PREFIX, Annotations, clip_table
-from gblend.pipelines.annotations.text_files import plain_name
-from gblend.pipelines.annotations.user_table import Cells, to_annotations, unlabelled_cells
-from gblend.pipelines.build_manifest import find_conflicts
-from gblend.pipelines.decoding.clip_types import AudioFile
-from gblend.pipelines.manifest import repeated_rows
+from gblend.pipelines.annotations.table import OWN_PREFIX, AnnotationRows, Annotations, clip_table
+from gblend.pipelines.annotations.table_spans import check_units, check_unread_times, read_spans
+from gblend.pipelines.annotations.text_files import BadRow, plain_name
+from gblend.pipelines.annotations.times import has_decimal_comma
+from gblend.pipelines.annotations.user_table import (
+    ABSOLUTE_PATH,
+    Cells,
+    read_paths,
+    reject_outside_root,
+    unlabelled_cells,
+)
+from gblend.pipelines.decoding.clip_types import AudioFile, ClipFailure
+from gblend.pipelines.decoding.errors import BadSpanError, MissingFileError, OutsideRootError, UnreadableError
 from gblend.pipelines.media.listing import list_root
 from gblend.pipelines.media.root import MediaRoot
 from gblend.schemas.tables import AUDIO_REPLACES, AUDIO_URI
@@ -47,21 +54,62 @@ def find_column(schema: pa.Schema, meaning: str) -> str | None:
 
 
 def read_clips(cells: Cells, media: MediaRoot, *, sources: Sequence[str]) -> Annotations:
-    """Return the clips of the tables ``sources``, and log the notes on them. A bad row is an `InputError`."""
-    table, columns, bad = cells
+    """Return a clip for every row of the tables ``sources``, and log the notes on them.
+
+    Bad rows have an ``error`` and its ``reason``, in further columns.
+    """
+    table, columns, unread = cells
     root = media.url or absolute("")
     if not root.strip("/"):
         table = table.set_column(table.column_names.index("path"), "path", _relative(table["path"], root))
-    clips = to_annotations(table, columns, bad, sources=sources, bad_rows="report", videos=root)
-    if clips.bad:
-        raise InputError(f"{clips.bad[0]}; bad rows: {len(clips.bad)}")
-    for note in clips.notes:
+    notes = [*columns.notes, *check_unread_times(table, columns.units_s, sources=sources)]
+    rows = AnnotationRows([_with_unread_rows(table, unread, sources)], sources=sources, bad=[], bad_rows="report")
+    rows.reject(pc.is_valid(rows["error"]), lambda row: row["error"])
+    reasons = dict.fromkeys(rows.rejected, UnreadableError.reason)
+    path = read_paths(rows, videos=root)
+    reasons = dict.fromkeys(rows.rejected, MissingFileError.reason) | reasons
+    if not media.is_table:
+        reject_outside_root(rows, path, videos=root)
+        reasons = dict.fromkeys(rows.rejected, OutsideRootError.reason) | reasons
+    start_s, end_s = read_spans(rows, columns)
+    reasons = dict.fromkeys(rows.rejected, BadSpanError.reason) | reasons
+    for note in (*notes, *check_units(rows, columns, start_s, end_s)):
         if not isinstance(note, ColumnsNote):  # It would list the labels as unread.
             logger.warning(f"note: {note}")
-    if clips.audio_column and (name := OWN_PREFIX + clips.audio_column) in clips.table.column_names:
-        audio = _relative(clips.table[name], absolute(root))
-        clips = replace(clips, table=clips.table.set_column(clips.table.column_names.index(name), name, audio))
-    return clips
+
+    errors = {at: str(row) for at, row in rows.rejected.items()}
+    read = {name: empty_to_null(rows[name]) for name in table.column_names if name.startswith(OWN_PREFIX)}
+    audio_column = columns.details.get("audio", "")
+    if (name := OWN_PREFIX + audio_column) in read:
+        read[name] = _relative(read[name], absolute(root))
+    read |= {
+        "name": pc.fill_null(path, ""),
+        "clip_id": empty_to_null(rows["id"]),
+        "start_s": start_s,
+        "end_s": end_s,
+        "source": rows["source"],
+        "line": rows["line"],
+        "error": pa.array(map(errors.get, range(len(path))), pa.string()),
+        "reason": pa.array(map(reasons.get, range(len(path))), pa.string()),
+    }
+    return Annotations(
+        table=clip_table(read),
+        tasks=(),
+        sources=tuple(sources),
+        root=root,
+        audio_column=audio_column,
+        has_decimal_comma=has_decimal_comma([rows[name] for name in columns.units_s]),
+    )
+
+
+def _with_unread_rows(table: pa.Table, unread: Sequence[BadRow], sources: Sequence[str]) -> pa.Table:
+    """Put the rows that could not be divided into cells back in their places, with nothing but an ``error``."""
+    if not unread:
+        return table
+    rows = [{"source": sources.index(row.source), "line": row.line, "error": row.reason} for row in unread]
+    added = pa.Table.from_pylist(rows, table.schema.append(pa.field("error", pa.string())))
+    joined = pa.concat_tables([table, added], promote_options="default")
+    return joined.sort_by([("source", "ascending"), ("line", "ascending")])
 
 
 def clips_of_manifest(manifest: pa.Table) -> Annotations:
@@ -89,13 +137,17 @@ def sources_of_table(
         uris = column("name")
     else:
         uris, audio = _match_files(clips, media)
-    _require_distinct_ids(clips, pa.array(uris, pa.string()))
-    rates_hz, bad = frame_rates(clips, pa.array(uris, pa.string()), np.ones(len(uris), bool), media)
-    if bad:
-        raise InputError(f"{bad[min(bad)]}; bad rows: {len(bad)}")
+    failures = {
+        at: ClipFailure(stage="plan", reason=reason, message=error)
+        for at, (reason, error) in enumerate(zip(column("reason"), column("error"), strict=True))
+        if reason
+    }
+    is_good = np.isin(np.arange(len(uris)), [*failures], invert=True)
+    rates_hz, bad_rates = frame_rates(clips, pa.array(uris, pa.string()), is_good, media)
+    failures |= {at: ClipFailure.from_error(UnreadableError(str(row))) for at, row in bad_rates.items()}
     rates = pa.array(rates_hz, from_pandas=True).to_pylist()  # NaN becomes None.
     rows = zip(uris, audio, rates, *map(column, ("clip_id", "start_s", "end_s", OWN_PREFIX + text_column)), strict=True)
-    return [
+    sources = [
         Source(
             name=f"{media.url.rstrip('/')}/{uri}",
             entry=media.entry(uri, frame_rate_hz=rate_hz),
@@ -107,15 +159,10 @@ def sources_of_table(
         )
         for at, (uri, paired, rate_hz, clip_id, start_s, end_s, text) in enumerate(rows, first_row)
     ]
-
-
-def _require_distinct_ids(clips: Annotations, uris: pa.Array) -> None:
-    """Raise `InputError` if the table gives one id to different clips."""
-    ids = to_array(clips.table["clip_id"])
-    named = np.flatnonzero(to_mask(ids.is_valid()))
-    repeats, firsts = repeated_rows(ids.drop_null())
-    if conflicts := find_conflicts(clips, uris, ids, named[repeats], named[firsts]):
-        raise InputError(str(next(iter(conflicts.values()))))
+    for at, failure in failures.items():
+        name = uris[at] if not uris[at] or re.match(ABSOLUTE_PATH, uris[at]) else sources[at].name
+        sources[at] = replace(sources[at], name=name, entry=media.entry(""), audio=None, failure=failure)
+    return sources
 
 
 def _relative(paths: Any, root: str) -> Any:

@@ -76,7 +76,7 @@ class Source:
     name: str
     """Path as the user gave it, or as it was found in a folder."""
     entry: MediaEntry
-    """Where it lies. Its ``uri`` is empty for a folder without media files."""
+    """Where it lies. Its ``uri`` is empty for a folder without media files, and for a bad row."""
     audio: AudioFile | None = None
     """The audio file of a video, paired as `gblend manifest folder` does."""
     contents: Any = None
@@ -88,6 +88,8 @@ class Source:
     text: str | None = None
     """The clip's text in its table, for a text encoder.
     None: the text of a sidecar file."""
+    failure: ClipFailure | None = None
+    """Why its row of a table is bad."""
 
     @property
     def is_tensors(self) -> bool:

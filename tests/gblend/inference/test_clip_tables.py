@@ -1,6 +1,7 @@
-"""A table of clips to predict: the columns that are ignored, and the folders that are listed."""
+"""A table of clips to predict: bad rows, the columns that are ignored, and the folders that are listed."""
 
 import os
+import shutil
 import uuid
 
 import numpy as np
@@ -28,6 +29,56 @@ def test_columns_of_bytes_and_tensors_are_ignored_and_a_uuid_may_be_the_id(photo
     with gb.load_run(photos / "run") as run:
         (prediction,) = run.predict(tmp_path / "clips.parquet", videos=photos / "media")
     assert (prediction.clip_id, prediction.label) == (str(key), "red")
+
+
+@pytest.fixture(scope="module")
+def run(photos):
+    with gb.load_run(photos / "run") as run:
+        yield run
+
+
+def test_a_bad_row_fails_alone_and_keeps_its_place(run, photos, tmp_path):
+    reasons = {
+        "v,red/0.png,2,2": "bad-span",
+        "v,red/0.png,,": None,
+        "v,red/0.png,3,1": "bad-span",
+        "v,red/0.png,soon,": "bad-span",
+        "v,a,b.png,0,1": "unreadable",
+        "v,,,": "missing-file",
+        "v,../media/red/0.png,,": "outside-root",
+        "v,/red/0.png,,": "outside-root",
+        "v,red/1.png,0,1": None,
+        "nan,red/2.png,,": None,
+    }
+    table = tmp_path / "clips.csv"
+    table.write_text("\n".join(["id,path,start,end", *reasons]))
+    predictions = run.predict(table, videos=photos / "media")
+    assert [each.reason for each in predictions] == [*reasons.values()]
+    for line, each in enumerate(predictions, 2):
+        assert f"clips.csv, line {line}: " in each.error if each.reason else each.label == "red"
+    for _ in ("write", "resume"):
+        written = run.write_predictions(table, videos=photos / "media", out=tmp_path / "out", max_error_rate=1.0)
+        assert written.to_arrow()["error"] == predictions.to_arrow()["error"]
+
+
+@pytest.mark.parametrize("other", [{"end_user": "shop"}, {"end_user_id": 7}, {"start_date": "2024-05-01"}, {"di": 1}])
+def test_a_column_without_times_may_have_any_name(run, photos, other):
+    assert run.predict([{"path": "red/0.png", **other}], videos=photos / "media")[0].label == "red"
+
+
+@pytest.mark.parametrize("times", [{"video_end": "0:01"}, {"start_cut": 0, "end_cut": 1}, {"start": 0, "end_cut": 1}])
+def test_unread_times_are_refused(run, photos, times):
+    with pytest.raises(gb.InputError, match="in seconds, to have it read"):
+        run.predict([{"path": "red/0.png", **times}], videos=photos / "media")
+
+
+def test_a_colon_in_a_name_is_ordinary(run, photos, tmp_path):
+    labels = {"cam-2024-05-01T12:30:00.png": "red", "concat:a.png": "blue", "a::b.png": "red"}
+    for at, (name, label) in enumerate(labels.items()):
+        shutil.copy(photos / f"media/{label}/{at}.png", tmp_path / name)
+    rows = [{"path": name, "label": label, "split": "train"} for name, label in labels.items()]
+    for table in (rows, gb.Manifest.from_table(rows, videos=tmp_path)):
+        assert [each.label for each in run.predict(table, videos=tmp_path)] == [*labels.values()]
 
 
 def audio_of(video, others, root):

@@ -100,3 +100,16 @@ def test_auto_asks_for_the_root_of_tables_in_several_folders(tmp_path):
     (tmp_path / "lists/a/clips.csv").write_text("path,label\na.mkv,x\nb.mkv,y\n")
     with pytest.raises(gb.InputError, match=r"wildcards in its folder.*--videos"):
         gb.auto(tmp_path / "lists/*/clips.csv", out=tmp_path / "out")
+
+
+@pytest.mark.parametrize("ending", ["", "/*/*.parquet"])
+@pytest.mark.parametrize(
+    ("log", "kind"), [("data/_delta_log/0.json", "delta"), ("metadata/v1.metadata.json", "iceberg"), ("metadata/a", "")]
+)
+def test_a_table_with_versions_gets_one_warning(videos, tmp_path, lines, log, kind, ending):
+    rows = pd.DataFrame({"path": ["a.mkv", "b.mkv"], "split": "train", "label": ["x", "y"], "day": [1, 2]})
+    rows.to_parquet(tmp_path / "data", partition_cols=["day"])
+    (tmp_path / log).parent.mkdir()
+    (tmp_path / log).touch()
+    assert len(gb.Manifest.from_table(f"{tmp_path}/data{ending}", videos=videos)) == 2
+    assert sum("deleted" in line and f"read_{kind}" in line for line in lines) == bool(kind)

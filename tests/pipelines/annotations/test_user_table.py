@@ -40,7 +40,7 @@ def test_json_lines_read_like_csv_and_lists_are_several_labels(tmp_path):
 
 
 @pytest.mark.parametrize(
-    "path", ["../x.mp4", "a/../../x", "/etc/x", "http://h/x.mp4", "concat:a.ts|b.ts", "file:x.mp4"]
+    "path", ["../x.mp4", "a/../../x", "/etc/x", "http://h/x.mp4", "concat:a.ts|b.ts", "file:/x.mp4"]
 )
 def test_a_path_that_leads_out_of_the_root_is_refused_with_its_line(path):
     with pytest.raises(ValueError, match=r"x.csv, line 2: path .* is not a plain path below the video root"):

@@ -1,0 +1,69 @@
+"""The names of tables give their splits."""
+
+from pathlib import Path
+
+import pandas as pd
+import pytest
+
+import gblend as gb
+from gblend.api.auto_dataset import read_source
+from gblend.pipelines.media.root import MediaRoot
+
+
+@pytest.fixture(autouse=True)
+def here(tmp_path, monkeypatch):
+    monkeypatch.chdir(tmp_path)
+    Path("media").mkdir()
+
+
+def write_tables(*names, **cells):
+    """Write tables of ten clips, whose column ``origin`` has the name of their table."""
+    for name in names:
+        files = [f"{name.replace('/', '-')}{letter}.wav" for letter in "abcdefghij"]
+        for file in files:
+            Path("media", file).write_text(file)
+        rows = pd.DataFrame({"path": files, "label": ["x", "y"] * 5, "origin": name, **cells})
+        Path(name).parent.mkdir(exist_ok=True)
+        (rows.to_csv if name.endswith(".csv") else rows.to_parquet)(name, index=False)
+    return names
+
+
+def splits_by_table(manifest):
+    return manifest.to_pandas().groupby("origin")["split"].agg(set).to_dict()
+
+
+@pytest.mark.parametrize(
+    ("names", "given"),
+    [
+        (("train.csv", "val.csv", "test.csv"), "*.csv"),
+        (("TrainSet.csv", "birds_dev.csv", "testlist01.csv"), None),
+        (("train/clips.csv", "validation/clips.csv", "test/clips.csv"), None),
+        (("hub/train-00000.parquet", "hub/validation-00000.parquet", "hub/test-00000.parquet"), "hub"),
+    ],
+)
+def test_names_give_the_splits_to_manifests_and_to_auto(names, given):
+    write_tables(*names)
+    expected = dict(zip(names, [{"train"}, {"val"}, {"test"}], strict=True))
+    assert splits_by_table(gb.Manifest.from_table(given or names, videos="media")) == expected
+    assert splits_by_table(read_source(given or names, MediaRoot(url="media"), groups="")[0]) == expected
+
+
+def test_val_is_drawn_from_train_alone():
+    manifest = gb.Manifest.from_table(write_tables("train.csv", "test.csv"), videos="media", val=0.4)
+    assert splits_by_table(manifest) == {"train.csv": {"train", "val"}, "test.csv": {"test"}}
+
+
+def test_a_column_comes_before_the_name():
+    tables = [*write_tables("train.csv"), *write_tables("test.csv", split="val")]
+    assert splits_by_table(gb.Manifest.from_table(tables, videos="media"))["test.csv"] == {"val"}
+
+
+def test_a_draw_that_replaces_named_splits_says_so():
+    manifest = gb.Manifest.from_table(write_tables("train.csv", "test.csv"), videos="media", test=0.1)
+    assert "train" in splits_by_table(manifest)["test.csv"]
+    assert any("train gets clips of test.csv" in note for note in manifest.report.notes)
+
+
+def test_no_draw_is_advised_if_some_tables_name_their_split():
+    with pytest.raises(gb.InputError, match=r"^more\.csv has no column 'split'; .* into its name$"):
+        gb.Manifest.from_table(write_tables("more.csv", "test.csv"), videos="media")
