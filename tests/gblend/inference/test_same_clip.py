@@ -95,3 +95,21 @@ def test_no_row_of_a_table_is_dropped(made, tmp_path, row, problem):
     (tmp_path / "clips.csv").write_text(f"path,start\n1.mkv,0\n{row}\n2.mkv,0\n")
     _, bad, _ = made[1].iter_predictions(tmp_path / "clips.csv", videos=made[0] / "videos", views=1)
     assert problem in bad.error
+
+
+def test_a_root_that_is_not_listed_still_gives_the_audio_that_the_table_names(made):
+    root, run, expected = made
+    (prediction,) = run.predict(
+        [{"path": root / "videos/new/own.mkv", "audio": root / "videos/dub.wav"}], videos="/", views=1
+    )
+    np.testing.assert_allclose(prediction.outputs["logmel"], expected["audio in a column"]["logmel"], rtol=1e-4)
+
+
+@pytest.mark.parametrize(
+    ("kind", "highest", "label"), [("multi", 0.04, None), ("multi", 0.6, "b"), ("single", 0.4, "b")]
+)
+def test_a_multi_label_clip_may_have_no_class(kind, highest, label):
+    tasks, outputs = {"": Task(name="t", kind=kind, classes=("a", "b"))}, {"fused": np.array([0.01, highest])}
+    prediction = gb.Prediction(file="x", predict_by="fused", outputs=outputs, tasks=tasks)
+    assert prediction.label == prediction.to_json()["class"] == (prediction_rows([prediction])[1][1] or None) == label
+    assert prediction.top(1) == [("b", highest)]
