@@ -5,6 +5,8 @@ import pandas as pd
 import pytest
 
 import gblend as gb
+from gblend.inference.formats import prediction_rows
+from gblend.schemas import Task
 from tests.support.media import gray_level, steady, tone, write_media
 from tests.support.small_classifiers import HERE
 from tests.support.tone_videos import RGB, SETTINGS
