@@ -46,6 +46,7 @@ from gblend.data.annotations import read_folds, with_annotations
 from gblend.errors import InputError
 from gblend.methods.own_settings import TRAIN_ON
 from gblend.networks.pretrained import trained_with
+from gblend.process.machine_limits import is_on_cluster
 from gblend.recipes import (
     RECIPES,
     ChangedRecipe,
@@ -275,8 +276,11 @@ def _warn_of_other_choices(chosen: Settings, of_run: Settings) -> None:
         )
 
 
-def resolve_compute(compute: ComputeConfig | None, data: str) -> ComputeConfig:
-    """Give each of ``gpus`` a worker, make the cache directory absolute, and log cache flags that have no effect."""
+def resolve_compute(compute: ComputeConfig | None, data: str, *, has_callback: bool = False) -> ComputeConfig:
+    """Give each of ``gpus`` a worker, make the cache directory absolute, and log cache flags that have no effect.
+
+    A run in a trial of Ray Tune, or one that ``has_callback``, trains in this process.
+    """
     compute = compute or ComputeConfig()
     if compute.gpus:
         each = 1.0 if compute.leaves_open("gpus_per_worker") else compute.gpus_per_worker
@@ -286,6 +290,15 @@ def resolve_compute(compute: ComputeConfig | None, data: str) -> ComputeConfig:
                 f"{compute.gpus}; leave --workers out, or use --loader-processes for processes that decode clips"
             )
         compute = replace(compute, workers=compute.world_size, gpus_per_worker=each)
+    if is_on_cluster():
+        from gblend.workers.in_trial import with_trial_resources  # Only here, because Ray takes a second to load.
+
+        compute = with_trial_resources(compute, in_process=has_callback)
+    if has_callback:
+        try:
+            compute = replace(compute, in_process=True)
+        except InputError as error:
+            raise InputError(f"after_epoch implies in_process, and {error}, or leave after_epoch out") from None
     flags = [] if compute.cache_dir is None else [f"--cache-dir {compute.cache_dir}"]
     if compute.cache_gib != ComputeConfig().cache_gib:
         flags.append(f"--cache-gib {compute.cache_gib:g}")

@@ -39,6 +39,7 @@ from gblend.runs.finished_runs import keep_choices, read_run, run_names
 from gblend.runs.identity.run_files import join_refusals
 from gblend.runs.plan import Plan, make_plan
 from gblend.runs.source_copy import keeping_source
+from gblend.runs.tracking.epoch_callback import AfterEpoch, EpochCallback
 from gblend.schemas.checks import require
 from gblend.schemas.run import CONFIG_FILE, REPORT_FILE
 from gblend.search.trial_config import TrialConfig
@@ -64,6 +65,7 @@ def fit(
     schedule: Schedule | None = None,
     init: PathLike | None = None,
     compute: ComputeConfig | None = None,
+    after_epoch: AfterEpoch | None = None,
 ) -> Run:
     """Train one model and write its run directory. The same call resumes a stopped run, and reads a finished one.
 
@@ -78,7 +80,10 @@ def fit(
         schedule: ``best.json`` of a search. It replaces the settings of a recipe that is given by name or as a
             function. Of a `TrainConfig`, it replaces the settings that equal the built-in recipe.
         init: A `Run` or `SearchResult` to start from, or its directory (`TrainConfig.init`).
-        compute: Workers and their resources. Default: one process on the CPU.
+        compute: Workers and their resources. Default: one process on the CPU; in a trial of Ray Tune, the trial's own.
+        after_epoch: A function such as ``ray.tune.report``. It gets a dict with ``epoch``, the ``score`` on val, and
+            the losses and loss weights by the names of their curves. The last call follows the end of the run, also of
+            one that had finished before, and has the score of the stored model. The run trains in this process.
     """
     stored = stored_recipe(config)
     if seed is None:
@@ -87,7 +92,8 @@ def fit(
         method = method or split_settings(stored.method)[0]  # The file has their values, and flags must win.
     require(isinstance(seed, Integral), "seed", "a whole number", repr(seed))
     data, out, seed = absolute(data), absolute(out), int(seed)
-    compute = resolve_compute(compute, data)
+    require(after_epoch is None or callable(after_epoch), "after_epoch", "a function", repr(after_epoch))
+    compute = resolve_compute(compute, data, has_callback=after_epoch is not None)
 
     def choose(config: TrainConfig, schedule: TrialConfig | None) -> list[str]:
         return [method_name(method) if method else _default_method(data, out, config, schedule)]
@@ -111,13 +117,18 @@ def fit(
         warn_of_unused_settings(resolved, [plan])
         if not exists(f"{out}/{CONFIG_FILE}"):
             warn_of_late_changes(config, resolved.schedule)
-        _train([plan], compute, out)
+        callback = None if after_epoch is None else EpochCallback(method=name, report=after_epoch)
+        if callback and ("val" not in plan.splits or config.blend.refit_splits):
+            logger.warning("warning: after_epoch gets a score only while val has labels and is not trained on")
+        _train([plan], compute, out, callback)
         finished = read_run(out, config.predict_by, config.measure_by)
         if not plan.pending:  # Otherwise the workers have logged it.
             keep_choices(finished, config.measure_by)
             logger.info(result_text(finished.result))
         comparison = compare_runs([finished])
         update_report(comparison, out=f"{out}/{REPORT_FILE}", title=f"{name} on {data}", data=data, next_steps=[])
+    if callback:
+        callback.after_run(finished)
     require_useful(finished)
     for note in comparison.notes:
         if not plan.pending or note not in plan.notes:
@@ -125,12 +136,12 @@ def fit(
     return Run(finished)
 
 
-def _train(plans: Sequence[Plan], compute: ComputeConfig, out: str) -> None:
+def _train(plans: Sequence[Plan], compute: ComputeConfig, out: str, callback: EpochCallback | None = None) -> None:
     if is_pending := any(plan.pending for plan in plans):
         import_figures()
         compute = with_gpu_resources(compute, plans[0].config)
     with keeping_source(plans[0].config.init if is_pending else "", out=out, data=plans[0].data):
-        train_plans(plans, compute, storage=out)
+        train_plans(plans, compute, storage=out, after_epoch=callback and callback.after_epoch)
 
 
 def _default_method(data: str, out: str, config: TrainConfig, schedule: TrialConfig | None) -> str:

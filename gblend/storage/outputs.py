@@ -15,6 +15,7 @@ the claim, which its writes require. That file is removed before the next attemp
 takes part in this.
 """
 
+import atexit
 import logging
 import os
 import random
@@ -414,6 +415,14 @@ def _withdraw(store: Store, name: str) -> None:
         logger.warning(f"{name} could not be removed from {store.url}: {error}")
     finally:
         del _held[name]
+
+
+@atexit.register
+def _remove_own_claims() -> None:
+    """Remove the claims of daemon threads. Ray Tune ends a stopped trial without waiting for its thread."""
+    for name, store in list(_held.items()):
+        if (owner := CLAIM_NAME.fullmatch(name)) and int(owner["pid"]) == os.getpid():  # Not those of a fork's parent.
+            _remove(store, name)
 
 
 def _remove(store: Store, name: str) -> None:

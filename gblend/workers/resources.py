@@ -12,6 +12,7 @@ from gblend.config import ComputeConfig
 from gblend.errors import InputError
 from gblend.process.machine_limits import can_add_nodes
 from gblend.process.reservation import own_reservation
+from gblend.workers.in_trial import nodes_beside_trials, trial_bundles
 from gblend.workers.placement import (
     Resources,
     amounts_text,
@@ -75,7 +76,8 @@ def require_room(compute: ComputeConfig, *, spread: bool) -> None:
     """
     if can_add_nodes():
         return
-    nodes = cluster_nodes()
+    is_beside_trial = compute.world_size > 1 and bool(trial_bundles())
+    nodes = nodes_beside_trials() if is_beside_trial else cluster_nodes()
     try:
         require_workers(nodes, compute)
         if compute.ingest == "ray":
@@ -83,6 +85,12 @@ def require_room(compute: ComputeConfig, *, spread: bool) -> None:
         if spread:
             require_group_beside(nodes, compute)
     except InputError as error:
+        if is_beside_trial:
+            raise InputError(
+                f"{compute.world_size} workers of {amounts_text(resources_of(compute))} each start beside the trials "
+                "of Ray Tune, which leave too little room; leave workers out, give each trial only "
+                '{"cpu": 0.01}, lower max_concurrent_trials, or use gblend.tune'
+            ) from error
         if not (remark := own_reservation().remark):
             raise
         raise InputError(f"{str(error).removesuffix('.')}{remark}") from None

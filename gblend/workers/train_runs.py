@@ -10,7 +10,7 @@ the same command started again, continues where it was interrupted.
 import logging
 import math
 import threading
-from collections.abc import Mapping, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from contextlib import nullcontext
 from dataclasses import dataclass, field, replace
 
@@ -30,6 +30,7 @@ from gblend.runs.identity.same_work import code_checksums
 from gblend.runs.plan import Plan
 from gblend.runs.progress import BRANCH_EPOCH, with_label
 from gblend.runs.tracking.loggers import open_group
+from gblend.runs.trainer import Trainer
 from gblend.schemas.heads import heads_by_task
 from gblend.schemas.run import RunResult
 from gblend.scoring.head_metrics import metric_text
@@ -59,11 +60,16 @@ The other runs are only counted."""
 
 
 def train_plans(
-    plans: Sequence[Plan], compute: ComputeConfig, *, storage: str, deadline_s: float | None = None
+    plans: Sequence[Plan],
+    compute: ComputeConfig,
+    *,
+    storage: str,
+    deadline_s: float | None = None,
+    after_epoch: Callable[[Trainer], object] | None = None,
 ) -> None:
     """Train the unfinished runs of several plans. Without any, no process is started.
 
-    Workers are stopped at ``deadline_s`` (`RunQueue.wait`).
+    Workers are stopped at ``deadline_s`` (`RunQueue.wait`). `Runner.after_epoch` needs ``compute.in_process``.
     """
     delete_ray_directories(storage)  # A driver that was killed may have left some.
     if compute.in_process:
@@ -82,7 +88,7 @@ def train_plans(
     limit = "up to " if any(plan.config.patience for plan in plans) else ""
     logger.info(f"to train: {runs}, {limit}{cost:.4g} branch epochs ({BRANCH_EPOCH})")
     if compute.in_process:
-        train_in_process(plans, compute)
+        train_in_process(plans, compute, after_epoch)
         return
     with progress("train", "branch epochs", total=cost) as bar:
         try:
@@ -112,20 +118,26 @@ def log_notes(plans: Sequence[Plan]) -> None:
         logging.getLogger(RUN_NOTES).warning(note)
 
 
-def train_in_process(plans: Sequence[Plan], compute: ComputeConfig) -> None:
+def train_in_process(
+    plans: Sequence[Plan], compute: ComputeConfig, after_epoch: Callable[[Trainer], object] | None = None
+) -> None:
     """Train all unfinished runs in this thread, one after another.
 
     An exception propagates with its own type. The progress goes to the log, because a progress bar would draw over a
     debugger's prompt.
     """
     if any(plan.workers > 1 or plan.config.blend.probes == "spread" for plan in plans):
-        raise InputError("in_process cannot train spread probes, or a run that several workers began; leave it out")
+        raise InputError(
+            "in_process cannot train spread probes, or a run that several workers began; leave it out, and also "
+            "after_epoch and Ray Tune, which imply it"
+        )
     log_engine("train", "this process")
     process, threads = WorkerProcess.alone(compute, sharers=1), max(1, int(compute.cpus_per_worker))
     runs = [(plan, run) for plan in plans for run in plan.unfinished]
     with compute_threads(torch_threads=threads, opencv_threads=threads):
         for number, (plan, run) in enumerate(runs, 1):
-            result = replace(process.runner(plan), step=None).run(run.spec, run.directory, run.needed)
+            runner = replace(process.runner(plan), step=None, after_epoch=after_epoch)
+            result = runner.run(run.spec, run.directory, run.needed)
             logger.info(f"[{number}/{len(runs)}] {result_text(result)}")
 
 

@@ -11,6 +11,11 @@ import gblend as gb
 SPLITS = np.array(["train"] * 120 + ["val"] * 60 + ["test"] * 60)
 CLASSES = np.arange(len(SPLITS)) % 3
 
+ABOVE_CHANCE = 1 / 3 + 4 * (2 / 9 / 60) ** 0.5
+"""Four standard errors above guessing, on val or test."""
+
+SHORT = gb.recipes.features().with_settings({"epochs": 3, "min_epoch_steps": 8})
+
 
 def noisy_vectors(width: int, *, seed: int) -> np.ndarray:
     """Return a vector per clip, whose channels differ in scale and offset."""

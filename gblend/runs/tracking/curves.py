@@ -18,18 +18,7 @@ Record = EpochRecord | EstimateRecord | RunResult
 def curve_points(record: Record | StepRecord) -> dict[str, float]:
     """Return the values of a record that are logged, by name of the curve."""
     if isinstance(record, EpochRecord):
-        values = {
-            f"{part}/{head}/{name}": value
-            for part, scores in (("train", record.train), ("heldout", record.heldout))
-            for head, score in scores.items()
-            for name, value in {"loss_nats": score.loss_nats, **score.metrics}.items()
-        }
-        if record.val is not None:
-            of_val = {"loss_nats": record.val.loss_nats, **record.val.metrics}
-            values |= {f"val/{name}": value for name, value in of_val.items()}
-        values |= {f"loss_weight/{head}": weight for head, weight in record.weights.items()}
-        values |= {f"values/{name}": value for name, value in record.values.items()}
-        values["learning_rate"] = record.learning_rate
+        values = epoch_values(record)
     elif isinstance(record, StepRecord):
         values = {f"loss/{head}": loss for head, loss in record.loss.items()}
         values |= {f"gradient_norm/{name}": norm for name, norm in record.gradient_norm.items()}
@@ -48,6 +37,23 @@ def curve_points(record: Record | StepRecord) -> dict[str, float]:
             for head, value in zip(record.heads, getattr(record, name), strict=True)
         }
     return {name: value for name, value in values.items() if math.isfinite(value)}
+
+
+def epoch_values(record: EpochRecord) -> dict[str, float]:
+    """Return the values of an epoch by name of the curve, also those that are not finite."""
+    values = {
+        f"{part}/{head}/{name}": value
+        for part, scores in (("train", record.train), ("heldout", record.heldout))
+        for head, score in scores.items()
+        for name, value in {"loss_nats": score.loss_nats, **score.metrics}.items()
+    }
+    if record.val is not None:
+        of_val = {"loss_nats": record.val.loss_nats, **record.val.metrics}
+        values |= {f"val/{name}": value for name, value in of_val.items()}
+    values |= {f"loss_weight/{head}": weight for head, weight in record.weights.items()}
+    values |= {f"values/{name}": value for name, value in record.values.items()}
+    values["learning_rate"] = record.learning_rate
+    return values
 
 
 def _final_scores(result: RunResult) -> dict[str, HeadScore]:
