@@ -15,6 +15,7 @@ import time
 import traceback
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import contextmanager, suppress
+from dataclasses import replace
 from functools import partial
 from typing import Any, NoReturn, cast, get_args
 
@@ -63,6 +64,7 @@ class RayGroup:
         its own state below ``storage``, a directory shared by the nodes, until the end.
         """
         internals.require_groups()
+        self._checks_start = internals.can_check_start()
         self._name, self._compute, self._listener, self._storage = name, compute, listener, storage
         self._relay: Any = None
         self._fitting: threading.Thread | None = None
@@ -100,7 +102,10 @@ class RayGroup:
         result = end = None
         while result is None and end is None:
             with new_attempt(task, self._listener, report) as attempt:
-                result, end = ray.get(self._relay.run.remote(send_later(attempt)))  # Only the workers read it.
+                if not self._checks_start:
+                    attempt = replace(attempt, expectations=[*expect_worker(self._compute), *attempt.expectations])
+                sent = send_later(attempt)  # Only the workers read it.
+                result, end = ray.get(self._relay.run.options(name=task.title).remote(sent))
         if result is None:
             self._raise_end(str(end))
         return pickle.loads(result)
@@ -168,7 +173,7 @@ class RayGroup:
                 storage_filesystem=filesystem,
                 callbacks=[
                     cast(Any, _SendController(relay)),
-                    cast(Any, _CheckNodes(relay, expect_worker(compute))),
+                    *([cast(Any, _CheckNodes(relay, expect_worker(compute)))] if self._checks_start else []),
                     *([_ReportFailures(log, self._name)] if compute.restarts else []),
                 ],
             ),

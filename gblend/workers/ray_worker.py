@@ -68,7 +68,7 @@ class RayWorker:
             self._start()
         actor: Any = self._actor
         with new_attempt(task, self._listener, report) as attempt:
-            mismatch, result = self._get(actor.call.remote("run", attempt))
+            mismatch, result = self._get(actor.call.options(name=task.title).remote("run", attempt))
         if mismatch is not None:
             raise InputError(mismatch)
         return result

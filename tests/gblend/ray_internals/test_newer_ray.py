@@ -17,6 +17,7 @@ import ray
 import ray.train
 from ray.tune.schedulers import MedianStoppingRule
 
+import gblend as gb
 from gblend.config import ComputeConfig
 from gblend.demo.ray_head import require_token_check
 from gblend.errors import ClusterError
@@ -28,6 +29,8 @@ from gblend.search.schedulers import make_scheduler
 from gblend.workers import ray_group
 from gblend.workers.session import connect, warn_of_untested_ray
 from gblend.workers.worker_log import Listener
+from tests.support.feature_tables import ABOVE_CHANCE, SHORT, write_features
+from tests.support.fitted_runs import VECTORS
 from tests.support.paths import ROOT
 
 TRAIN = "ray.train.v2._internal"
@@ -43,13 +46,16 @@ FOR_PRIVATE_CLUSTER = (
 )
 
 FOR_GROUPS = (
-    f"{TRAIN}.exceptions:WorkerGroupStartupFailedError",
     f"{TRAIN}.execution.callback:ControllerCallback",
     f"{TRAIN}.execution.callback:ControllerCallback.after_controller_start",
+    f"{TRAIN}.execution.controller.controller:TrainController.abort",
+)
+
+FOR_START = (
+    f"{TRAIN}.exceptions:WorkerGroupStartupFailedError",
     f"{TRAIN}.execution.callback:WorkerGroupCallback",
     f"{TRAIN}.execution.callback:WorkerGroupCallback.before_init_train_context",
     f"{TRAIN}.execution.callback:WorkerGroupCallback.on_worker_group_start",
-    f"{TRAIN}.execution.controller.controller:TrainController.abort",
     f"{TRAIN}.execution.worker_group.worker:Worker.execute_async",
 )
 
@@ -94,7 +100,7 @@ def started(monkeypatch) -> list[dict]:
 def test_every_name_that_the_adapter_looks_up_has_a_test_here_and_is_in_the_pinned_ray():
     source = "".join(file.read_text() for file in (ROOT / "gblend/ray_internals").glob("*.py"))
     names = set(re.findall(r'"(ray\.[\w.]+:[\w.]+)"', source))
-    assert names == {*FOR_PRIVATE_CLUSTER, *FOR_GROUPS, *OPTIONAL}
+    assert names == {*FOR_PRIVATE_CLUSTER, *FOR_GROUPS, *FOR_START, *OPTIONAL}
     assert None not in map(pkgutil.resolve_name, names)
 
 
@@ -173,6 +179,20 @@ def test_without_a_name_of_ray_train_only_several_workers_are_refused(name, remo
     line = rf"^Ray \S+ has no {re.escape(name.replace(':', '.'))}\S*, which gblend needs for several --workers{REMEDY}$"
     with pytest.raises(ClusterError, match=line):
         make("", compute=ComputeConfig(workers=2), **options)
+
+
+@pytest.mark.parametrize("name", FOR_START)
+def test_without_a_name_for_the_start_of_a_group_there_is_a_warning(name, remove, lines, tmp_path):
+    remove(name)
+    ray_group.RayGroup("", compute=ComputeConfig(workers=2), listener=Mock(spec=Listener), storage=str(tmp_path))
+    assert sum(name.replace(":", ".") in line for line in lines) == 1
+
+
+@pytest.mark.release
+def test_two_workers_learn_without_the_checks_at_their_start(remove, ray_session, tmp_path):
+    remove(FOR_START[0])
+    data = write_features(tmp_path, VECTORS)
+    assert gb.fit(data, SHORT, out=tmp_path / "run", compute=ComputeConfig(workers=2)).scores["val"] > ABOVE_CHANCE
 
 
 def test_a_trainer_keeps_rays_callbacks_if_that_for_datasets_has_moved(remove):
