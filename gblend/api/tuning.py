@@ -52,6 +52,7 @@ from gblend.search.trial_points import (
 )
 from gblend.search.trial_results import Trial, count_unfinished
 from gblend.search.trial_task import SHARED_DIRECTORY
+from gblend.search.tune_space import refuse_tune_objects, space_text
 from gblend.search.winner import read_race
 from gblend.storage.job_log import save_log
 from gblend.storage.outputs import claim_output
@@ -74,7 +75,7 @@ def tune(  # pyright: ignore[reportInconsistentOverload]
     config: Recipe,
     *,
     out: PathLike,
-    space: str | SearchSpace = "blends",
+    space: str | SearchSpace | Mapping[str, Any] = "blends",
     num_samples: int | None = None,
     search: SearchAlgorithm = "random",
     scheduler: SchedulerName = "asha",
@@ -100,7 +101,8 @@ def tune(  # pyright: ignore[reportInconsistentOverload]
         config: A recipe: the starting point of a built-in space, and all settings that the space does not draw.
         out: Search directory. All nodes must share this storage.
         space: ``blends``, ``schedules``, ``weights``, or a custom function or its name as ``module:function``. It gets
-            a `Draw`, the configuration and the names of the heads, and returns a `TrialConfig`.
+            a `Draw`, the configuration and the names of the heads, and returns a `TrialConfig`. Or a dict of Tune's
+            domains by setting, in which ``method`` defaults to ``online``.
         num_samples: Number of trials. A larger number adds trials to a finished search. Default: 8 in a random search
             of a built-in space without ``pbt``, and otherwise 16.
         search: How points are chosen: at random, from a grid, or by Optuna (needs ``gblend[tune]``).
@@ -132,9 +134,13 @@ def tune(  # pyright: ignore[reportInconsistentOverload]
     if compute.workers is None:
         first = read_search(out)
         compute = replace(compute, workers=(first and first.workers) or compute.world_size)
-    space = name_of(space, setting="space")
-    require_importable(space, setting="space")
-    find_space(space)
+    refuse_tune_objects(space=space, search=search, scheduler=scheduler)
+    if isinstance(space, Mapping):
+        space = space_text(space)
+    else:
+        space = name_of(space, setting="space")
+        require_importable(space, setting="space")
+        find_space(space)
     require_one_of("search", search, get_args(SearchAlgorithm))
     require_one_of("scheduler", scheduler, get_args(SchedulerName))
     require_usable_flags(num_samples, max_concurrent, scheduler, search, seed, final_seeds, config(), compute)

@@ -1,6 +1,6 @@
 """Search for loss weights and their schedule with Ray Tune (`gblend tune`). The way of a trial:
 
-    trial_points.py            draws points (sampling.py) of a space (search_spaces.py), and checks them
+    trial_points.py            draws points (sampling.py) of a space (search_spaces.py, tune_space.py), and checks them
       near_recipe.py           those of the built-in spaces (recipe_spaces.py) start from the recipe
     run_search.py              has Ray Tune start trials at them, or at those of optuna_search.py
       trial_callback.py        queues them for workers (`gblend.workers`), and records their ends

@@ -9,6 +9,7 @@ itself.
 """
 
 from collections.abc import Callable, Sequence
+from functools import partial
 from typing import Any
 
 from gblend.config import TrainConfig
@@ -19,6 +20,7 @@ from gblend.schemas.checks import require_one_of
 from gblend.schemas.heads import branches_of, heads_by_task
 from gblend.search.sampling import Draw
 from gblend.search.trial_config import TrialConfig
+from gblend.search.tune_space import draw_from_text
 
 SearchSpace = Callable[[Draw, TrainConfig, Sequence[str]], TrialConfig]
 """Draws the method and settings of a trial, given the recipe's configuration and the names of all heads."""
@@ -72,7 +74,9 @@ SPACES: dict[str, SearchSpace] = {"blends": blends, "schedules": schedules, "wei
 
 
 def find_space(name: str) -> SearchSpace:
-    """Return a search space by its name. A custom one, ``module:function``, is imported."""
+    """Return a search space by its name. A custom one, ``module:function``, is imported; see also `space_text`."""
+    if name.startswith("{"):
+        return partial(draw_from_text, name)
     if ":" in name:
         return import_callable("space", name, purpose="a Draw, the configuration and the names of the heads")
     require_one_of("--space", name, (*SPACES, "module:function"))
