@@ -9,7 +9,7 @@ run ends with the same bits as one that gets the same weights by hand.
 the weights.
 """
 
-import copy
+import logging
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from dataclasses import dataclass, field
 from typing import Any
@@ -17,6 +17,7 @@ from typing import Any
 import numpy as np
 import torch
 from torch import nn
+from torch.nn.parallel import DistributedDataParallel
 
 from gblend.config import BlendConfig
 from gblend.data.randomness import preserve_random_state, seed_generators, seed_of
@@ -26,10 +27,13 @@ from gblend.estimation.custom_network import (
     MeasuredHead,
     SampleLoss,
     copy_branch,
+    copy_model,
     forward_batch,
     measure_samples,
     tensor_versions,
 )
+from gblend.estimation.custom_ranks import broadcast_buffers, find_ddp, join_ranks, require_all_samples, wrap_like
+from gblend.networks import distributed
 from gblend.sample_losses import PAPER_RULES, Part, SampleLosses, gb_estimate, require_supported
 from gblend.schedule import super_epoch_at, super_epochs
 from gblend.schemas.checks import require
@@ -37,6 +41,8 @@ from gblend.schemas.heads import FUSED
 from gblend.schemas.run import EstimateRecord, estimate_record
 from gblend.storage.documents import to_json
 from gblend.training.loss import clip_losses
+
+logger = logging.getLogger(__name__)
 
 
 @dataclass(frozen=True, kw_only=True, slots=True)
@@ -61,7 +67,9 @@ class OnlineBlend:
     """Estimates the loss weights of each epoch for your own training loop with one task (Algorithm 3).
 
     Use a new object for each training, because it keeps its estimates. If you train in several processes, call
-    `weights_at` in one of them and send the result to the others.
+    `weights_at` in all of them, with the `DistributedDataParallel` model. They train each probe together, and get the
+    same weights; ``train`` gets a wrapped copy, and ``forward`` and ``branch`` a plain module. Given a plain module,
+    a process estimates alone, and waits for no other.
 
     >>> class Net(nn.Module):
     ...     def __init__(self):
@@ -164,16 +172,24 @@ class OnlineBlend:
 
     def _estimate(self, network: nn.Module, *, epoch: int, probe_epochs: int) -> EstimateRecord:
         """Estimate weights from the current model (Algorithm 1)."""
+        if (ddp := find_ddp(network)) is not None:
+            network = ddp.module
+            require_all_samples(self.valid_batches)
         versions = tensor_versions(network)
         with preserve_random_state(self.generators):
-            start = self._measure(copy.deepcopy(network))
+            start = self._measure(copy_model(network), ddp)
+            if ddp is None and distributed.world_size() > 1 and not self.estimates:
+                logger.warning(
+                    "warning: probes train in this process alone, so the weights are wrong if its loaders have only a "
+                    "share of the samples; if so, call weights_at on all ranks, with the DistributedDataParallel model"
+                )
             if self.blend.fused_floor > 0 and FUSED not in start["valid"]:
                 raise InputError(
                     f"blend.fused_floor is for a head called {FUSED!r}, and the model has {', '.join(start['valid'])}"
                     "; rename its fused head, or leave blend.fused_floor at 0"
                 )
             end = {
-                head: self._probe(network, Probe(head=head, start_epoch=epoch, epochs=probe_epochs), start)
+                head: self._probe(network, Probe(head=head, start_epoch=epoch, epochs=probe_epochs), start, ddp)
                 for head in start["valid"]
             }
         if tensor_versions(network) != versions:
@@ -181,11 +197,16 @@ class OnlineBlend:
                 "train changed the model of the run; it must train only the copy that it gets, with an optimizer for "
                 "the parameters of this copy"
             )
+        before = {}
+        after = {}
+        for part, batches in self._batches.items():
+            before[part] = {head: measured.losses for head, measured in start[part].items()}
+            after[part] = {head: parts[part].losses for head, parts in end.items()}
+            if ddp is not None:
+                before[part], after[part] = join_ranks(ddp, [before[part], after[part]], batches)
         return gb_estimate(
-            SampleLosses(
-                **{part: {head: measured.losses for head, measured in heads.items()} for part, heads in start.items()}
-            ),
-            SampleLosses(**{part: {head: parts[part].losses for head, parts in end.items()} for part in start}),
+            SampleLosses(**before),
+            SampleLosses(**after),
             blend=self.blend,
             epoch=epoch,
             probe_epochs=probe_epochs,
@@ -193,17 +214,21 @@ class OnlineBlend:
         )
 
     def _probe(
-        self, network: nn.Module, probe: Probe, start: Mapping[Part, Mapping[str, MeasuredHead]]
+        self,
+        network: nn.Module,
+        probe: Probe,
+        start: Mapping[Part, Mapping[str, MeasuredHead]],
+        ddp: DistributedDataParallel | None,
     ) -> dict[Part, MeasuredHead]:
         """Train one head alone on a copy and measure it. The probes of all heads start with the same random state."""
         with preserve_random_state(self.generators):
             seed_generators(seed_of((self.seed, probe.start_epoch)))
             branch = copy_branch(network, probe.head, branch=self.branch)
             devices = {parameter.device for parameter in branch.parameters()}
-            self.train(branch, probe)
+            self.train(branch if ddp is None else wrap_like(ddp, branch), probe)
             if len(devices) == 1:
                 branch.to(devices.pop())  # Some trainers, such as Lightning's, leave the model on the CPU.
-            end = self._measure(branch)
+            end = self._measure(branch, ddp)
         for part, heads in end.items():
             if probe.head not in heads:
                 raise InputError(f"the branch for {probe.head} returns no logits for it, only for {', '.join(heads)}")
@@ -214,10 +239,15 @@ class OnlineBlend:
                 )
         return {part: heads[probe.head] for part, heads in end.items()}
 
-    def _measure(self, network: nn.Module) -> dict[Part, dict[str, MeasuredHead]]:
-        """Measure all heads of a model on the training samples and on V."""
-        parts: dict[Part, Iterable[Any]] = {"train": self.train_batches, "valid": self.valid_batches}
+    @property
+    def _batches(self) -> dict[Part, Iterable[Any]]:
+        return {"train": self.train_batches, "valid": self.valid_batches}
+
+    def _measure(self, network: nn.Module, ddp: DistributedDataParallel | None) -> dict[Part, dict[str, MeasuredHead]]:
+        """Measure all heads of a copy on the training samples and on V."""
+        if ddp is not None:
+            broadcast_buffers(ddp, network)
         return {
             part: measure_samples(network, batches, forward=self.forward, loss=self.loss)
-            for part, batches in parts.items()
+            for part, batches in self._batches.items()
         }

@@ -161,6 +161,19 @@ def _losses_of(logits: Tensor, labels: Tensor, loss: SampleLoss) -> Tensor:
     return losses
 
 
+def copy_model(network: nn.Module) -> nn.Module:
+    """Return a deep copy of a model, or raise `InputError`."""
+    try:
+        return copy.deepcopy(network)
+    except torch.cuda.OutOfMemoryError:
+        raise
+    except (AssertionError, RuntimeError, TypeError) as error:
+        raise InputError(
+            f"probes train copies of the model, and copy.deepcopy fails for {type(network).__name__} "
+            f"({' '.join(str(error).split())}); give a model that can be copied, with DDP in place of FSDP"
+        ) from error
+
+
 def copy_branch(network: nn.Module, head: str, *, branch: Callable[[nn.Module, str], nn.Module] | None) -> nn.Module:
     """Return a copy of a model in training mode, to train it for one head.
 

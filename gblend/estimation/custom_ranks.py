@@ -1,0 +1,91 @@
+"""Probes of a user's `DistributedDataParallel` model: all ranks train them together, and join their measurements."""
+
+from collections.abc import Iterable, Mapping, Sequence
+from typing import Any
+
+import numpy as np
+import torch
+import torch.distributed as dist
+from torch import nn
+from torch.nn.parallel import DistributedDataParallel
+from torch.utils.data import DistributedSampler
+
+from gblend.errors import InputError
+
+Losses = Mapping[str, np.ndarray]
+"""The loss of every sample by head, masked where a sample has no label."""
+
+ROUNDING = 2**-7
+"""Relative difference up to which two ranks have measured the same loss: the precision of bf16."""
+
+
+def find_ddp(network: nn.Module) -> DistributedDataParallel | None:
+    """Return the model if it is a `DistributedDataParallel`, also behind `torch.compile`."""
+    network = getattr(network, "_orig_mod", network)
+    return network if isinstance(network, DistributedDataParallel) else None
+
+
+def wrap_like(ddp: DistributedDataParallel, branch: nn.Module) -> DistributedDataParallel:
+    """Wrap a branch for the ranks of a model. A probe trains one head, so the other parameters get no gradient."""
+    return DistributedDataParallel(branch, ddp.device_ids, process_group=ddp.process_group, find_unused_parameters=True)
+
+
+def broadcast_buffers(ddp: DistributedDataParallel, copy: nn.Module) -> None:
+    """Give a copy the BatchNorm statistics of the first rank, so that all ranks measure one model."""
+    group: Any = ddp.process_group
+    for buffer in copy.buffers():
+        values = buffer.contiguous()
+        dist.broadcast(values, dist.get_global_rank(group, 0), group)
+        if values is not buffer and not torch.equal(values, buffer):  # An expanded constant cannot be written to.
+            buffer.copy_(values)
+
+
+def join_ranks(ddp: DistributedDataParallel, times: Sequence[Losses], batches: Iterable[Any]) -> list[Losses]:
+    """Return the losses of all ranks with every sample once, given this rank's losses on ``batches`` at some times.
+
+    A `DistributedSampler` tells which samples are padding. With other batches, the ranks have either the same samples,
+    and so the same losses, or a share each.
+    """
+    heads = list(times[0])
+    losses = np.ma.stack([np.ma.stack([of_time[head] for head in heads]) for of_time in times])  # (time, head, sample)
+    gathered: list[Any] = [None] * dist.get_world_size(ddp.process_group)
+    with torch.cuda.device(ddp.device if ddp.device.type == "cuda" else -1):  # NCCL sends from the current device.
+        dist.all_gather_object(gathered, (losses, _sample_indices(batches, losses.shape[-1])), ddp.process_group)
+    shares, indices = zip(*gathered, strict=True)
+    joined = np.ma.concatenate(shares, axis=-1)
+    if None not in indices:
+        _, first = np.unique(np.concatenate(indices), return_index=True)
+        joined = joined[..., first]
+    elif all(_are_same(share, shares[0]) for share in shares):
+        joined = shares[0]
+    return [dict(zip(heads, of_time, strict=True)) for of_time in joined]
+
+
+def require_all_samples(batches: Iterable[Any]) -> None:
+    """Raise `InputError` if dividing the holdout samples among the ranks drops some."""
+    if (sampler := _find_sampler(batches)) is None:
+        return
+    batching: Any = getattr(batches, "batch_sampler", None)
+    drops_batch = getattr(batching, "drop_last", False) and len(sampler) % batching.batch_size
+    if drops_batch or (sampler.drop_last and sampler.total_size < len(sampler.dataset)):
+        raise InputError(
+            "valid_batches leave out some holdout samples; set drop_last=False in their loader and sampler"
+        )
+
+
+def _find_sampler(batches: Iterable[Any]) -> Any:
+    sampler = getattr(getattr(batches, "batch_sampler", None), "sampler", None)
+    return sampler if isinstance(sampler, DistributedSampler) and sampler.num_replicas > 1 else None
+
+
+def _sample_indices(batches: Iterable[Any], count: int) -> list[int] | None:
+    """Return the index in the dataset of each measured sample; None if the batches do not tell it."""
+    loader: Any = batches
+    indices = [index for batch in loader.batch_sampler for index in batch] if _find_sampler(loader) else []
+    return indices if len(indices) == count else None
+
+
+def _are_same(first: np.ndarray, second: np.ndarray) -> bool:
+    """Whether two ranks have the same losses, in any order."""
+    first, second = (np.sort(np.ma.filled(losses, 0.0)) for losses in (first, second))
+    return first.shape == second.shape and np.allclose(first, second, rtol=ROUNDING, atol=1e-6, equal_nan=True)

@@ -1,0 +1,47 @@
+"""Without BatchNorm and with the same batches, two ranks of a user's loop estimate the weights of one process."""
+
+import pytest
+
+from tests.support.blend_ranks import LOADERS, estimates_of, on_two_ranks
+from tests.support.cases import seeds
+
+pytestmark = pytest.mark.slow
+
+SEEDS = seeds(3)
+
+TOLERANCE = 2**-26
+"""Half the digits of float64. Only the order of sums differs, but the weights divide by O squared."""
+
+
+@pytest.fixture(scope="module")
+def ranks(tmp_path_factory):
+    return on_two_ranks(SEEDS, tmp_path_factory.mktemp("ranks"))
+
+
+def assert_same(estimates, expected):
+    for estimate, other in zip(estimates, expected, strict=True):
+        for name in ("valid_clips", "train_clips", "end_valid", "end_train", "weights"):
+            assert getattr(estimate, name) == pytest.approx(getattr(other, name), abs=TOLERANCE), name
+
+
+@pytest.mark.parametrize("loader", LOADERS)
+def test_two_ranks_count_each_of_an_odd_number_of_samples_once(ranks, loader):
+    for seed, first, second in zip(SEEDS, ranks[0][loader], ranks[1][loader], strict=True):
+        assert [each.weights for each in first] == [each.weights for each in second]
+        assert_same(first, estimates_of(seed))
+        assert first[-1].end_train[-1] < first[0].start_train[-1]
+
+
+@pytest.mark.parametrize("loader", LOADERS)
+def test_with_batch_norm_all_ranks_measure_one_model(ranks, loader):
+    assert_same(ranks[1][loader, "BatchNorm"], ranks[0]["whole", "BatchNorm"])
+
+
+def test_one_rank_with_a_plain_module_waits_for_no_other_and_is_warned(ranks):
+    assert_same(ranks[0]["alone"], estimates_of(0))
+    assert [sum("share of the samples" in line for line in rank["log"]) for rank in ranks] == [1, 0]
+
+
+@pytest.mark.parametrize("cause", ["FSDP", "drop_last"])
+def test_every_rank_refuses_in_one_line(ranks, cause):
+    assert all(cause in rank[cause] and "\n" not in rank[cause] for rank in ranks)
