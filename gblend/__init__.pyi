@@ -3,6 +3,7 @@ from .api.auto import AutoResult, auto
 from .api.comparison import Comparison, load_comparison
 from .api.dataset import Dataset
 from .api.manifest import Manifest
+from .api.predictions import Predictions
 from .api.preprocessing import preprocess
 from .api.run import Run, load_run
 from .api.search_result import SearchResult
@@ -82,6 +83,7 @@ __all__ = [
     "OnlineBlend",
     "OptimConfig",
     "Prediction",
+    "Predictions",
     "Probe",
     "Run",
     "RunData",

@@ -268,7 +268,8 @@ class Dataset:
 
         A row has ``clip_id``, ``split``, ``group``, the class index in ``label`` (with several tasks,
         ``label_<task>``), and for every modality its array, as in `Clip`, and ``has_<modality>``. A missing modality
-        has an array of length 0. Connect first with ``ray.init()``.
+        has an array of length 0. Connect first with ``ray.init()``. The clips are whole, and differ in length: for
+        training, use the windows of `ClipDataset`.
 
         Args:
             split: ``train``, ``val`` or ``test``. Default: all.

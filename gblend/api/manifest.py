@@ -86,8 +86,8 @@ class Manifest(Tabular):
         """Read a table with the columns path, split and label, and optionally start and end (seconds), id and group.
 
         Args:
-            table: A pandas DataFrame, a list of records, an Arrow table, or a file: CSV, JSON lines, Parquet or Arrow.
-                A directory of Parquet files, a pattern and a list of files are read as one table.
+            table: A pandas DataFrame, a list of records, an Arrow table, a dataset of Ray Data, or a file: CSV, JSON
+                lines, Parquet or Arrow. A directory of Parquet files, a pattern and a list of files are one table.
             videos: Root directory of the media files, or a table of features.
             out: Parquet file to write.
             options: Other flags of ``gblend manifest csv``, such as ``task`` and ``bad_rows``.
@@ -182,7 +182,10 @@ class Manifest(Tabular):
 
 def as_arrow(table: Any) -> pa.Table:
     """Convert a DataFrame, a list of records or another table. Paths become text, and tensors lists."""
+    blocks = _read_blocks(table) if hasattr(table, "to_arrow_refs") else None  # Its errors are the user's own.
     try:
+        if blocks is not None:
+            return pa.concat_tables(blocks or [pa.table({})], promote_options="permissive")
         if hasattr(table, "iloc"):
             return tensors_as_lists(_from_data_frame(table))
         if isinstance(table, list | tuple) and all(isinstance(row, Mapping) for row in table):
@@ -191,8 +194,20 @@ def as_arrow(table: Any) -> pa.Table:
         return tensors_as_lists(table if isinstance(table, pa.Table) else pa.table(table))
     except (TypeError, ValueError, pa.ArrowException) as error:
         raise InputError(
-            f"table must be a path, a DataFrame, a list of records or an Arrow table with typed columns ({error})"
+            f"table must be a path, a DataFrame, a list of records, or an Arrow table or Ray dataset with typed "
+            f"columns ({error})"
         ) from error
+
+
+def _read_blocks(dataset: Any) -> list[pa.Table]:
+    """Execute a dataset of Ray Data in order, because random splits and the numbers of rows depend on that."""
+    options = dataset.context.execution_options
+    was_ordered = options.preserve_order
+    options.preserve_order = True
+    try:
+        return [*map(tensors_as_lists, dataset.iter_batches(batch_size=None, batch_format="pyarrow"))]
+    finally:
+        options.preserve_order = was_ordered
 
 
 def _from_data_frame(frame: Any) -> pa.Table:

@@ -56,12 +56,13 @@ def open_inputs(given: Any, trained: TrainedNetwork, media: MediaRoot, *, limits
     """Return the clips of any form that `Run.iter_predictions` takes. ``media`` has a URL if the user gave a root."""
     given = expand_patterns(given)
     is_records = isinstance(given, list) and bool(given) and all(isinstance(row, Mapping) for row in given)
+    is_batch = isinstance(given, Mapping) and "path" in given and "path" not in trained.inputs.columns  # Of Ray Data.
     reader = _TableReader(trained=trained, limits=limits)
     if isinstance(given, Manifest):
         inputs = reader.of_manifest(given.table, media.at(media.url or given.videos))
     elif isinstance(given, list) and given and all(map(_is_stored_table, given)):
         inputs = reader.of_files([*map(absolute, given)], media)
-    elif is_records or hasattr(given, "columns") or isinstance(given, pa.RecordBatch):
+    elif is_records or is_batch or hasattr(given, "columns") or isinstance(given, pa.RecordBatch):
         inputs = reader.of_table(as_arrow(given), media, "the table")
     elif media.url:
         raise InputError(

@@ -21,7 +21,7 @@ __getattr__ = old_names(__name__)
 
 
 class Predictions(TabularList[Prediction]):
-    """A `Prediction` for each file."""
+    """A `Prediction` for each file. ``Predictions(run.iter_predictions(...))`` also works if all files fail."""
 
     def to_arrow(self) -> pa.Table:
         """Return a row for each file, with its label, the probability, and the error if there is one.

@@ -1,7 +1,7 @@
 """Results that are tables."""
 
 from abc import ABC, abstractmethod
-from collections.abc import Sequence
+from collections.abc import Iterable, Sequence
 from typing import TYPE_CHECKING, Any, TypeVar, overload
 
 import pyarrow as pa
@@ -27,7 +27,7 @@ class Tabular(ABC):
 class TabularList(Tabular, Sequence[Item]):
     """A list of results that converts to a table."""
 
-    def __init__(self, items: Sequence[Item]) -> None:
+    def __init__(self, items: Iterable[Item]) -> None:
         self._items = list(items)
 
     @overload

@@ -14,6 +14,7 @@ from gblend.inference.inputs.clip_tables import read_clips, sources_of_table
 from gblend.pipelines.annotations.user_table import unlabelled_cells
 from gblend.pipelines.media.root import MediaRoot
 from gblend.storage.files import Store
+from tests.support.feature_tables import CLASSES, noisy_vectors, write_features
 
 
 def test_columns_of_bytes_and_tensors_are_ignored_and_a_uuid_may_be_the_id(photos, tmp_path):
@@ -79,6 +80,19 @@ def test_a_colon_in_a_name_is_ordinary(run, photos, tmp_path):
     rows = [{"path": name, "label": label, "split": "train"} for name, label in labels.items()]
     for table in (rows, gb.Manifest.from_table(rows, videos=tmp_path)):
         assert [each.label for each in run.predict(table, videos=tmp_path)] == [*labels.values()]
+
+
+def test_a_dict_of_columns_is_a_table(run, photos):
+    batch = {"path": np.array(["red/0.png", None], object)}
+    assert [each.label for each in run.predict(batch, videos=photos / "media")] == ["red", None]
+
+
+def test_a_batch_of_failed_clips_has_the_columns_of_a_multi_label_task(tmp_path):
+    vectors = noisy_vectors(4, seed=0)
+    data = write_features(tmp_path, {"a": vectors}, {"label": [("x", "y", "x|y")[at] for at in CLASSES]})
+    run = gb.fit(data, "features", method="linear", out=tmp_path / "run", compute=gb.ComputeConfig(in_process=True))
+    good, failed = (gb.Predictions(run.iter_predictions(vectors[:2] * factor)).to_arrow() for factor in (1, np.nan))
+    assert pa.concat_tables([good, failed])["probability.x"].null_count == 2
 
 
 def audio_of(video, others, root):
