@@ -273,11 +273,12 @@ def test_a_search_and_its_spread_probes_start_from_the_source(data, source, ray_
 
 
 def test_a_width_that_equals_the_recipes_stays_in_begun_work_and_is_not_replaced_silently(data, lines):
-    config = SOURCE.with_settings({"modalities": ["logmel"], "model.audio_width": 16})
-    gb.fit(data, config.with_settings({"model.audio_width": 8}), method="uni:logmel", out="narrow")
+    config = SOURCE.with_settings({"model.audio_width": 16})
+    gb.fit(data, config.with_settings({"model.audio_width": 8}), out="narrow")
     config = config.with_settings({"init": "narrow"})
     assert resolve_config(config, data=data, out="new").model.audio_width == 8
     assert any("(model.audio_width=16)" in line for line in lines)
+    assert gb.fit(data, config, method="equal(model.audio_width=16)", out="wide").config.model.audio_width == 16
     Path("begun").mkdir()
     Path("begun/config.json").write_text(json.dumps(config.to_json() | {"settings_version": 6}))
     assert resolve_config(config, data=data, out="begun").model.audio_width == 16
