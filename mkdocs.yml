@@ -58,6 +58,7 @@ nav:
       - Python API: python-api.md
       - Extending gblend: extending.md
       - Your own loop: library.md
+      - In your own Ray program: ray-programs.md
       - Export to other tools: other-tools.md
   - Reference:
       - Troubleshooting: troubleshooting.md
