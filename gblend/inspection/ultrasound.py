@@ -4,6 +4,7 @@ import av
 import numpy as np
 from av.error import FFmpegError
 
+from gblend.pipelines.decoding.media_file import ANY_TAG_ENCODING
 from gblend.storage.dataset_files import read_dataset_info, read_ledger
 from gblend.storage.files import Store
 
@@ -38,7 +39,7 @@ def _fraction_above(path: str, limit_hz: float) -> float:
     count = 0
     rate_hz = 0
     try:
-        with open(path, "rb") as file, av.open(file, "r", metadata_errors="replace") as container:
+        with open(path, "rb") as file, av.open(file, "r", **ANY_TAG_ENCODING) as container:
             resampler = av.AudioResampler(format="flt", layout="mono")
             for frame in container.decode(audio=0) if container.streams.audio else ():
                 parts += [mono.to_ndarray()[0] for mono in resampler.resample(frame)]

@@ -48,6 +48,10 @@ from gblend.pipelines.decoding.tracks import (
 from gblend.schemas.clip_notes import ClipNote, Notes
 from gblend.schemas.features import FORMAT_VERSION
 from gblend.schemas.upgrades import format_rules
+from gblend.supported import minor_version
+
+ANY_TAG_ENCODING: dict[str, Any] = {"metadata_errors": "replace"} if minor_version(av.__version__) < (19,) else {}
+"""Arguments of `av.open`. PyAV 18 raises for a tag that is not UTF-8; PyAV 19 reads it, and lacks the argument."""
 
 SAFE_OPTIONS = {
     "format_whitelist": "mov,mp4,matroska,webm,avi,mpegts,mpeg,flv,asf,ogg,gif,mpegvideo,m4v,mxf,dv,rm,"
@@ -380,5 +384,4 @@ def _copy_packet(packet: Any) -> Any:
 
 
 def _open_container(path: str, options: dict[str, str]) -> InputContainer:
-    # Tags come in any encoding, and by default PyAV raises for one that is not UTF-8.
-    return av.open("file:" + os.path.abspath(path), options=options, metadata_errors="replace")
+    return av.open("file:" + os.path.abspath(path), options=options, **ANY_TAG_ENCODING)
