@@ -1,5 +1,8 @@
 # Everything runs from .venv, made here from the pinned versions in constraints.txt and constraints-ray.txt.
-PYTHON ?= python3
+# The minor versions of Python 3 in gblend/supported.py. Without PYTHON, one of them is taken from the PATH.
+OLDEST := 11
+NEWEST := 14
+python = found=$$(sh scripts/find_python.sh $(1) $(2) $(if $(PYTHON),"$$(echo $(PYTHON))")) && $$found
 VENV := .venv
 STAMP := $(VENV)/.installed
 USER_STAMP := $(VENV)/.installed-user
@@ -17,9 +20,8 @@ venv: $(STAMP)
 
 # An environment keeps its Python: `venv` of another one would mix the two. `make clean` removes it.
 define install_extras
-@$(PYTHON) -c 'import sys; sys.exit(0 if (3, 11) <= sys.version_info < (3, 14) else "the pinned packages exist for Python 3.11 to 3.13, this is " + sys.version.split()[0] + "; run make PYTHON=/path/to/python3.11")'
+@test -x $(VENV)/bin/python -a -x $(VENV)/bin/pip || { $(call python,$(OLDEST),$(NEWEST)) -m venv $(VENV); }
 @echo 'installing the pinned packages into $(VENV): 7 to 8 GB'
-test -x $(VENV)/bin/python -a -x $(VENV)/bin/pip || $(PYTHON) -m venv $(VENV)
 $(VENV)/bin/python scripts/install.py $(1)
 endef
 
@@ -74,9 +76,10 @@ previous-tests: venv
 # The README's commands, and four jobs on a Ray cluster, with other versions than the pinned ones. Each target makes a new
 # environment of up to 9 GB.
 INSTALL = $(BOUNDS_VENV)/bin/uv pip install --quiet --python $(BOUNDS_VENV)/bin/python
+LIBRARY_TESTS := tests/pipelines/decoding tests/pipelines/features tests/gblend/storage
 
 define new_environment
-$(PYTHON) -m venv --clear $(BOUNDS_VENV)
+@$(call python,$(1),$(2)) -m venv --clear $(BOUNDS_VENV)
 $(BOUNDS_VENV)/bin/python -m pip install --quiet uv
 $(INSTALL) --target $(BOUNDS_VENV)/moto -c constraints.txt 'moto[server]'
 endef
@@ -84,22 +87,27 @@ endef
 define run_commands
 $(BOUNDS_VENV)/bin/python -m tests.support.installed_chain $(BOUNDS_VENV)/moto
 $(BOUNDS_VENV)/bin/python -m tests.support.submitted_chain
-rm -rf $(BOUNDS_VENV)
 endef
 
 # The oldest versions that pyproject.toml allows. These have wheels for Python 3.11 and 3.12.
 lower-bounds:
-	$(new_environment)
+	$(call new_environment,$(OLDEST),12)
 	$(INSTALL) --resolution lowest-direct --editable '.[backbones,s3]'
 	$(BOUNDS_VENV)/bin/python -m tests.support.lower_bounds backbones s3
 	$(run_commands)
+	rm -rf $(BOUNDS_VENV)
 
-# The wheel with the newest versions, which is what `pip install` gives a user today.
+# The wheel with the newest versions, which is what `pip install` gives a user today. Libraries drop old Pythons, so
+# only the newest one gets these versions. The test tools come after the commands, where they can hide no missing package.
 upper-bounds:
-	$(new_environment)
+	$(call new_environment,$(NEWEST),$(NEWEST))
 	$(BOUNDS_VENV)/bin/uv build --quiet --python $(BOUNDS_VENV)/bin/python --out-dir $(BOUNDS_VENV)/dist
 	$(INSTALL) "$$(ls $(BOUNDS_VENV)/dist/*.whl)[$(USER_EXTRAS)]"
 	$(run_commands)
+	$(INSTALL) beartype hypothesis pytest pytest-timeout pytest-xdist soundfile
+	GBLEND_TYPE_CHECKS=0 $(BOUNDS_VENV)/bin/python -m pytest -n 2 -m 'not (slow or release)' $(LIBRARY_TESTS)
+	$(BOUNDS_VENV)/bin/python -c 'from tests.support.installed_chain import print_versions; print_versions()'
+	rm -rf $(BOUNDS_VENV)
 
 lint: venv
 	$(VENV)/bin/ruff check .

@@ -8,7 +8,7 @@ import re
 import sys
 from importlib import metadata, util
 
-PYTHON = (3, 11), (3, 13)
+PYTHON = (3, 11), (3, 14)
 """The first and the last version for which the pinned packages exist."""
 
 RAY = (2, 55), (2, 61)

@@ -1,10 +1,7 @@
 """The commands of the README exist. tests/jobs/test_auto.py runs its Python example."""
 
-import os
 import re
-import shutil
 import subprocess
-import sys
 
 import pytest
 
@@ -40,23 +37,3 @@ def test_what_its_commands_write_is_not_offered_to_git():
     )
     ask = ["git", "-C", str(ROOT), "check-ignore", "--no-index", *named]
     assert subprocess.run(ask, capture_output=True, text=True, check=False).stdout.split() == named
-
-
-def make(*arguments: str) -> subprocess.CompletedProcess[str]:
-    """As from a shell: under another `make`, such as that of the tests, it would say which directory it enters."""
-    plain = {name: value for name, value in os.environ.items() if not name.startswith(("MAKE", "MFLAGS"))}
-    return subprocess.run(["make", *arguments], cwd=ROOT, env=plain, capture_output=True, text=True, check=False)
-
-
-def test_the_check_of_the_python_version_is_not_shown(tmp_path):
-    ended = make("venv", f"VENV={tmp_path}/venv", "PYTHON=false")
-    assert ended.returncode != 0
-    assert "sys.exit" not in ended.stdout
-
-
-def test_an_existing_environment_keeps_its_python(tmp_path):
-    (tmp_path / "bin").mkdir()
-    for program in ("python", "pip"):
-        (tmp_path / "bin" / program).symlink_to(shutil.which("true"))
-    assert make("install", f"VENV={tmp_path}", f"PYTHON={sys.executable}").returncode == 0
-    assert not (tmp_path / "pyvenv.cfg").exists()

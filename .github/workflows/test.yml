@@ -19,18 +19,22 @@ jobs:
     strategy:
       fail-fast: false
       matrix:
+        python: ["3.11"]
         part:
           - test
           - test-slow TESTS=tests/gblend
           - test-slow TESTS=tests/jobs
           - test-slow TESTS='--ignore=tests/gblend --ignore=tests/jobs'
+        include:
+          - python: "3.14"
+            part: test
     steps:
       - uses: actions/checkout@v5
         with:
           persist-credentials: false
       - uses: actions/setup-python@v6
         with:
-          python-version: "3.11"
+          python-version: ${{ matrix.python }}
       - name: Free disk space for the environment of 8 GB
         run: sudo rm -rf /usr/local/lib/android /usr/share/dotnet
       - name: Install the speech synthesizer for the tests of transcripts

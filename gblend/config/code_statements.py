@@ -107,6 +107,9 @@ class _WithoutLayout(ast.NodeTransformer):
         spec = self.visit(node.format_spec or ast.Constant(None))
         return ast.Tuple([self.visit(node.value), ast.Constant(node.conversion), spec], ast.Load())
 
+    def visit_TemplateStr(self, node: ast.AST) -> ast.AST:
+        return node  # `ast.unparse` accepts no tuple as the format of a t-string (Python 3.14).
+
 
 def _executed(nodes: Iterable[ast.stmt], *, is_script: bool) -> Iterator[ast.stmt]:
     """Yield the statements that run, of which ``if __name__ == "__main__"`` chooses some."""

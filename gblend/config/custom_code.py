@@ -15,6 +15,7 @@ from dataclasses import MISSING, fields, is_dataclass
 from pathlib import Path
 from typing import Any, TypeVar
 
+from gblend.config.signatures import signature_of
 from gblend.errors import InputError
 
 Base = TypeVar("Base")
@@ -165,6 +166,6 @@ def format_call(path: str, keywords: Mapping[str, Any]) -> str:
 def accepted_keywords(setting: str, path: str, keywords: Iterable[str]) -> list[str]:
     """Return the keywords that the class ``module:name`` takes."""
     value = import_object(setting, path)
-    parameters = inspect.signature(value).parameters if inspect.isclass(value) else {}
+    parameters = signature_of(value).parameters if inspect.isclass(value) else {}
     takes_any = any(each.kind is each.VAR_KEYWORD for each in parameters.values())
     return [key for key in keywords if key in parameters or (takes_any and key.isidentifier())]

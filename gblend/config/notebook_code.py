@@ -13,6 +13,9 @@ import numpy as np
 
 from gblend.config.code_statements import Reference
 
+DEFERRED_ANNOTATIONS = "__annotate_func__"
+"""In a class of Python 3.14. Its closure has the whole namespace of the class, with caches and the line number."""
+
 
 class NotebookCode:
     """Describes an object of a module without source, with all that it uses there."""
@@ -69,6 +72,7 @@ class NotebookCode:
             return name  # Libraries move their private modules between versions.
         if inspect.isclass(value):
             members = {key: each for key, each in vars(value).items() if not key.startswith("__") or callable(each)}
+            members.pop(DEFERRED_ANNOTATIONS, None)
             return value.__bases__, members
         return self._of_function(value)
 

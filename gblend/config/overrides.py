@@ -10,6 +10,7 @@ from collections.abc import Callable
 from functools import cache
 from typing import Any
 
+from gblend.config.signatures import signature_of
 from gblend.errors import InputError
 
 logger = logging.getLogger(__name__)
@@ -37,10 +38,10 @@ def callback(code: object, base: type, name: str) -> Callable[..., Any]:
 
 @cache
 def _takes_arguments_of(function: Callable[..., Any], original: Callable[..., Any]) -> bool:
-    parameters = inspect.signature(original).parameters
+    parameters = signature_of(original).parameters
     keywords = {name: None for name, each in parameters.items() if each.kind is each.KEYWORD_ONLY}
     try:
-        inspect.signature(function, follow_wrapped=False).bind(*[None] * (len(parameters) - len(keywords)), **keywords)
+        signature_of(function, follow_wrapped=False).bind(*[None] * (len(parameters) - len(keywords)), **keywords)
     except TypeError:
         return False
     return True
@@ -72,7 +73,7 @@ def check_overrides(code: object, base: type) -> None:
             continue
         if meant := difflib.get_close_matches(name, known.keys() - defined, 1, MISSPELT_FROM):
             problem = f"gblend never calls {own}; rename it to {meant[0]}, or, {IF_HELPER}"
-            if _parameters(value) == _parameters(known[meant[0]]) or inspect.getfullargspec(value).varargs:
+            if _parameters(value) == _parameters(known[meant[0]]) or value.__code__.co_flags & inspect.CO_VARARGS:
                 raise InputError(problem)
             logger.warning(f"warning: {problem}")
         elif name.startswith(CALLBACK_PREFIXES):
@@ -80,4 +81,4 @@ def check_overrides(code: object, base: type) -> None:
 
 
 def _parameters(function: Callable[..., Any]) -> list[str]:
-    return list(inspect.signature(function).parameters)
+    return list(signature_of(function).parameters)

@@ -16,6 +16,7 @@ from gblend.config.custom_code import (
     name_of,
     parse_keywords,
 )
+from gblend.config.signatures import signature_of
 from gblend.errors import InputError
 from gblend.schemas.checks import require
 from gblend.schemas.features import STORED_MODALITIES
@@ -135,7 +136,7 @@ def _constructor_call(transform: object, setting: str) -> str:
     try:
         arguments = {
             name: ast.literal_eval(repr(attributes[name]))
-            for name, parameter in inspect.signature(kind).parameters.items()
+            for name, parameter in signature_of(kind).parameters.items()
             if name in attributes and repr(attributes[name]) != repr(parameter.default)
         }
         name = format_call(_class_path(kind), arguments)

@@ -5,7 +5,6 @@ that nobody trained the model itself.
 """
 
 import copy
-import inspect
 from collections.abc import Callable, Iterable, Mapping
 from contextlib import nullcontext
 from dataclasses import dataclass
@@ -15,6 +14,7 @@ import numpy as np
 import torch
 from torch import Tensor, nn
 
+from gblend.config.signatures import signature_of
 from gblend.errors import InputError
 from gblend.networks.model import BlendModel, eager
 from gblend.scoring.combine_heads import head_mask
@@ -63,7 +63,7 @@ def _forward_dict(network: nn.Module, batch: Mapping[str, Any]) -> LogitsAndLabe
     if isinstance(network, BlendModel):
         logits, present = network(inputs, batch.get("present")), batch.get("present")
         return logits, batch[key] if present is None else _labels_by_head(network, logits, batch[key], present)
-    parameters = inspect.signature(network.forward).parameters
+    parameters = signature_of(network.forward).parameters
     takes_all = any(parameter.kind is parameter.VAR_KEYWORD for parameter in parameters.values())
     by_name = {name: values for name, values in inputs.items() if takes_all or name in parameters}
     return network(**by_name) if by_name else network(inputs), batch[key]

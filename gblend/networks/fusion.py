@@ -13,7 +13,6 @@ which layer, sizes and alignment we chose. Two or more modalities can be fused, 
 modality that a clip lacks arrives as zeros (but see `FillingFusion`).
 """
 
-import inspect
 from collections.abc import Callable, Mapping, Sequence
 
 import torch
@@ -23,6 +22,7 @@ from torch import Tensor, nn
 from gblend.aliases import old_names
 from gblend.config import ModelConfig
 from gblend.config.custom_code import import_callable
+from gblend.config.signatures import signature_of
 from gblend.errors import InputError
 from gblend.networks.fused_head import normalize
 
@@ -285,7 +285,7 @@ def make_late_fusion(dims: Sequence[int], config: ModelConfig) -> nn.Module:
         return LATE_FUSIONS[config.fusion](dims, config)
     create = import_callable("model.fusion", config.fusion, purpose="the lengths of the vectors and a ModelConfig")
     try:
-        inspect.signature(create).bind(dims, config)
+        signature_of(create).bind(dims, config)
     except TypeError:
         raise InputError(f"model.fusion {config.fusion} must take two arguments, (dims, config)") from None
     fusion = create(dims, config)

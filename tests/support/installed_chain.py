@@ -8,6 +8,7 @@ and the S3 server has a folder of its own, so that no test tool changes a versio
 
 import json
 import os
+import platform
 import re
 import socket
 import subprocess
@@ -47,10 +48,11 @@ TONES_HZ = {"low": 300.0, "high": 3000.0}
 
 
 def print_versions() -> None:
-    """Print the installed version of every package that gblend names."""
+    """Print the versions of Python and of every package that gblend names."""
     named = {re.split(r"[^\w-]", requirement)[0] for requirement in requires("gblend") or ()}
     installed = {each.name.lower().replace("_", "-"): each.version for each in distributions()}
-    print(", ".join(f"{name} {installed[name]}" for name in sorted(named & installed.keys())), flush=True)
+    versions = [f"{name} {installed[name]}" for name in sorted(named & installed.keys())]
+    print(f"Python {platform.python_version()}", *versions, sep=", ", flush=True)
 
 
 @contextmanager
