@@ -60,7 +60,8 @@ def write_clip(path: Path, frames: np.ndarray, audio: np.ndarray) -> None:
     """Encode a clip as H.264 and AAC."""
     path.parent.mkdir(parents=True, exist_ok=True)
     with av.open(path, "w") as target:
-        options = {"crf": "20", "threads": "1"}
+        # Without the last option, the output of x264 varies between processors, and with AVX-512 between runs.
+        options = {"crf": "20", "threads": "1", "x264-params": "cpu-independent=1"}
         video = target.add_stream("libx264", FRAME_RATE_HZ, options, height=frames.shape[1], width=frames.shape[2])
         track = target.add_stream("aac", SAMPLE_RATE_HZ, layout="mono", bit_rate=48000)
         for frame in frames:
