@@ -11,6 +11,7 @@ from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, replace
 from typing import Any
 
+from gblend.results.paired_interval import ROUNDING
 from gblend.results.run_notes import without_diverged_scores
 from gblend.runs.finished_runs import read_run
 from gblend.runs.plan import Plan, make_plan
@@ -63,15 +64,18 @@ class Race:
         [False, True, False]
         """
         gains = [one - other for one, other in zip(self.scores[number], self.scores[RECIPE_TRIAL], strict=True)]
-        is_ahead_again = round(sum(gains[1:]), 9) > 0
-        return is_ahead_again and statistics.fmean(gains) > statistics.stdev(gains) / math.sqrt(len(gains))
+        if not sum(gains[1:]) > ROUNDING:
+            return False
+        # With two seeds of which one is tied, the mean equals its standard error, and rounding must not decide.
+        standard_error = statistics.stdev(gains) / math.sqrt(len(gains))
+        return statistics.fmean(gains) > standard_error + ROUNDING
 
     @property
     def winner(self) -> int:
         """The best trial with a lead, or else the recipe's. If that has failed or diverged, the best one."""
         has_failed = DIVERGED in self.scores.get(RECIPE_TRIAL, [DIVERGED])
         leading = [number for number in sorted(self.scores) if has_failed or self.has_lead(number)]
-        return max(leading, key=self.mean, default=RECIPE_TRIAL)
+        return max(leading, key=lambda number: round(self.mean(number), 9), default=RECIPE_TRIAL)
 
     def to_json(self) -> dict[str, Any]:
         """Return JSON values."""

@@ -77,3 +77,9 @@ def test_if_the_recipe_fails_the_others_race_alone():
     assert numbers(entrants(trials)) == [2, 3]
     race = Race(seeds=(0, 1000), scores={2: (0.9, 0.7), 3: (0.85, 0.85)})
     assert select(trials, race, starts_from_recipe=True).winner.number == 3
+
+
+def test_a_lead_of_exactly_one_standard_error_never_wins_by_rounding():
+    for right in range(1, 36):
+        for more in range(right + 1, 37):
+            assert Race(seeds=(0, 1000), scores={0: (0.75, right / 36), 1: (0.75, more / 36)}).winner == 0
