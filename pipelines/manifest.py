@@ -16,6 +16,7 @@ from gblend.aliases import old_names
 from gblend.errors import InputError
 from gblend.pipelines.media.names import are_frame_folders, is_table
 from gblend.schemas.checks import require_columns
+from gblend.schemas.fold_cells import with_empty_folds
 from gblend.schemas.tables import (
     ANNOTATED_LENGTH,
     AUDIO_URI,
@@ -155,7 +156,8 @@ def check_manifest(table: pa.Table, *, what: str, are_paths: bool = True) -> Che
     if ANNOTATED_LENGTH in table.column_names:
         require_columns(table.schema, pa.schema(arrow_fields(LENGTH_COLUMNS)), what=what, remedy="remove that column")
         lengths_s = table[ANNOTATED_LENGTH]
-    columns, drawn = own_columns(table, tasks), DrawnSplits.of(table.schema)
+    columns = with_empty_folds(own_columns(table, tasks))
+    drawn = DrawnSplits.of(table.schema)
     table = table.select(schema.names).cast(pa.schema(list(schema), metadata=schema.metadata))
     if any(column.num_chunks != 1 for column in table.columns):
         table = table.combine_chunks()

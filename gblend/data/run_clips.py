@@ -13,10 +13,10 @@ import pyarrow as pa
 from jaxtyping import Bool, Int
 
 from gblend.config import BlendConfig, TrainConfig
-from gblend.data.annotations import read_folds
 from gblend.data.clip_index import ClipIndex
 from gblend.data.clip_memory import ClipMemory
 from gblend.data.fingerprints import annotations_fingerprint, fingerprint
+from gblend.data.fold_notes import fold_notes
 from gblend.data.run_dataset_info import RunDatasetInfo
 from gblend.data.shard_reader import ClipReader
 from gblend.data.split import (
@@ -134,7 +134,8 @@ def _choose_clips(
     empty = [] if config.modalities else [name for name in info.modalities if name not in modalities]
     standardised = standardise(info, opened["train"].stored, reader, memory, shards=shards)
     columns = dict(RunDatasetInfo.of(standardised, modalities).columns)
-    notes = [*run_notes(opened, tasks, class_counts, empty=empty), *_fold_notes(reader, info, config.fold)]
+    notes = [*run_notes(opened, tasks, class_counts, empty=empty, by_split=not config.fold)]
+    notes += fold_notes(reader.files.data, info, config.fold)
     notes += wrong_color_notes(reader.files.data, info, modalities)
     if trains_on_heldout:
         notes.append(
@@ -180,10 +181,11 @@ def run_notes(
     class_counts: Mapping[str, Sequence[int]],
     *,
     empty: list[str],
+    by_split: bool = True,
 ) -> tuple[str, ...]:
     """Describe what users should know about the clips of a run. ``empty`` are the modalities that no clip has."""
     notes = [f"No clip has {shorten([MODALITY_TEXTS.get(name, name) for name in empty])}."] if empty else []
-    notes += left_out_notes(opened, tasks)
+    notes += left_out_notes(opened, tasks, by_split=by_split)
     if not any(len(split.clips) for name, split in opened.items() if name != "train"):
         notes.append("There is no labelled clip in val or test, so the model is not scored.")
     notes += [untrained_note(tasks[key], names) for key, names in untrained_classes(tasks, class_counts).items()]
@@ -199,17 +201,6 @@ def require_labels(parts: Mapping[str, ClipIndex], tasks: Mapping[str, Task]) ->
                     f"task {task.name!r} has no label on any of the {len(index)} {part} clips; label some, or leave "
                     "the task out of the manifest"
                 )
-
-
-def _fold_notes(reader: ClipReader, info: DatasetInfo, fold: str) -> list[str]:
-    """Warn of groups that lie in several folds. The text is the same for all folds, so a report has it once."""
-    divided = read_folds(reader.files.data, info, fold.partition("=")[0]).divided if fold else ()
-    if not divided:
-        return []
-    return [
-        f"Groups with clips in several folds: {len(divided)}, such as {divided[0]}. Their test clips are not unseen "
-        "data, so the scores are too good."
-    ]
 
 
 def require_disjoint(train: ClipIndex, other: ClipIndex, split: str, *, fold: str = "") -> None:

@@ -111,16 +111,23 @@ def _why_empty(split: str, opened: Split, unknown: Sequence[LeftOut], missing: s
 
 
 def left_out_notes(
-    splits: Mapping[str, Split], tasks: Mapping[str, Task], *, lead: str = "Left out:"
+    splits: Mapping[str, Split], tasks: Mapping[str, Task], *, lead: str = "Left out:", by_split: bool = True
 ) -> tuple[str, ...]:
-    """Report which stored clips are not used, why, whether that costs a whole class, and how to keep them."""
-    counts: dict[tuple[str, tuple[str, ...], str], list[str]] = {}
+    """Report which stored clips are not used, why, whether that costs a whole class, and how to keep them.
+
+    Without ``by_split``, the splits are counted together, so that all folds of a dataset get the same notes.
+    """
+    totals = {name: len(split.stored) + split.count("unknown") for name, split in splits.items()}
+    counts: dict[tuple[str, tuple[str, ...], str], dict[str, int]] = {}
     for name, split in splits.items():
         for clips in split.left_out:
-            share = f"{len(clips.clip_ids)} of {len(split.stored) + split.count('unknown')} {name}"
-            counts.setdefault((clips.reason, clips.lacks, clips.task), []).append(share)
+            counts.setdefault((clips.reason, clips.lacks, clips.task), {})[name] = len(clips.clip_ids)
     notes = []
-    for (reason, lacks, task), shares in counts.items():
+    for (reason, lacks, task), of_splits in counts.items():
+        if by_split:
+            shares = [f"{count} of {totals[name]} {name}" for name, count in of_splits.items()]
+        else:
+            shares = [f"{sum(of_splits.values())} of {sum(totals.values())}"]
         names = shorten([MODALITY_TEXTS.get(name, name) for name in lacks])
         if reason == "unscored":
             unknown = f"whose classes the model does not know ({names})"
@@ -134,7 +141,7 @@ def left_out_notes(
         notes.append(f"{lead} {', '.join(shares)} clips, which {why}.")
     modalities = {name for split in splits.values() for name in split.stored.present}
     if any(reason == "missing" and set(lacks) != modalities for reason, lacks, _ in counts):
-        gone = _lost_classes(splits, tasks)
+        gone = _lost_classes(splits, tasks) if by_split else _wholly_lost_classes(splits.values(), tasks)
         lost = f"So no clip is left of {shorten(gone)}. " if gone else ""
         notes.append(f"{lost}--missing zero keeps clips that lack a modality; --modalities chooses what they need.")
     return tuple(notes)
@@ -163,6 +170,16 @@ def _lost_classes(splits: Mapping[str, Split], tasks: Mapping[str, Task]) -> lis
                 if before and not now:
                     lost.setdefault(class_name, []).append(name)
     return [f"{class_name} ({', '.join(names)})" for class_name, names in lost.items()]
+
+
+def _wholly_lost_classes(splits: Collection[Split], tasks: Mapping[str, Task]) -> list[str]:
+    """Return the classes that have stored clips, but none that any split uses."""
+    lost = []
+    for key, task in tasks.items():
+        stored = np.any([count_classes(split.stored.labels[key], len(task.classes)) for split in splits], axis=0)
+        used = np.any([count_classes(split.clips.labels[key], len(task.classes)) for split in splits], axis=0)
+        lost += [task.classes[at] for at in np.flatnonzero(stored & ~used)]
+    return lost
 
 
 def translate_clips(

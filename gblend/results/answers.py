@@ -1,11 +1,14 @@
 """The three answers of a verdict: whether joint training hurts, what a remedy gains, and which method to use."""
 
-from gblend.methods import label_of_row, method_of_row
+import math
+
+from gblend.methods import label_of_row, method_of_row, modality_of_row
+from gblend.methods.base import UNIMODAL_PREFIX
 from gblend.methods.names import base_name
 from gblend.results.differences import Difference
 from gblend.results.paired_interval import MIN_GROUPS, ROUNDING
 from gblend.results.table import BEST_SINGLE, EQUAL, NAIVE, ComparisonTable, MethodRow
-from gblend.results.text_format import capitalize, decimal, verb_form, with_interval
+from gblend.results.text_format import capitalize, decimal, join_words, verb_form, with_interval
 from gblend.schemas.heads import FUSED
 
 FITS = 0.95
@@ -51,19 +54,44 @@ def joint_training_answer(table: ComparisonTable) -> str:
     )
     is_clear = difference.is_clear and not _leads_with_more_epochs(table, naive, single, difference)
     fits = f"{decimal(naive.training.score)} against {decimal(single.training.score)}"
-    if naive.training.score < min(FITS, single.training.score - FIT_MARGIN):
-        outcome = f"{'is clearly' if is_clear else 'may be'} {'worse' if difference.mean <= 0 else 'better even so'}"
+    has_same_clips = naive.training.clips == single.training.clips
+    unscored = _unscored_modalities(table, naive)
+    if has_same_clips and naive.training.score < min(FITS, single.training.score - FIT_MARGIN):
+        is_worse = difference.mean <= 0
+        certainty = "is clearly" if is_clear and (is_worse or not unscored) else "may be"
         return (
-            f"Joint training underfits, and {outcome}: {scores}, and {fits} on their training clips. Before loss "
-            "weights, try another `--optim.learning-rate` or more `--epochs`."
+            f"Joint training underfits, and {certainty} {'worse' if is_worse else 'better even so'}: {scores}, and "
+            f"{fits} on their training clips. Before loss weights, try another `--optim.learning-rate` or more "
+            "`--epochs`."
         )
-    if not is_clear:
-        return f"{unknown}: {scores}. {_next_step(table, difference)}"
-    if difference.mean > 0:
+    if is_clear and difference.mean < 0:  # A better modality could only make that worse.
+        hurts = f"Joint training clearly hurts: {scores}."
+        if not has_same_clips:
+            return hurts
+        if naive.training.score >= FITS and single.training.score >= FITS:
+            return f"{hurts} Both fit their training clips."
+        return f"{hurts} On their training clips, they score {fits}."
+    if unscored:
+        methods = join_words([f"`{UNIMODAL_PREFIX}{name}`" for name in unscored])
+        return f"{unknown}: {scores}. Another modality may be better alone: that takes scores of {methods}."
+    if is_clear:
         return f"Joint training clearly helps: {scores}."
-    both_fit = naive.training.score >= FITS and single.training.score >= FITS
-    fit = "Both fit their training clips" if both_fit else f"On their training clips, they score {fits}"
-    return f"Joint training clearly hurts: {scores}. {fit}."
+    return " ".join(filter(None, [f"{unknown}: {scores}.", _bounds(difference), _next_step(table, difference)]))
+
+
+def _bounds(difference: Difference) -> str:
+    """State what an interval that contains 0 excludes. Empty if the interval cannot be trusted."""
+    if difference.lacks or difference.noise is None or difference.is_clear:
+        return ""
+    loss = decimal(difference.noise - difference.mean)
+    gain = decimal(difference.noise + difference.mean)
+    return f"It loses at most {loss}, and gains at most {gain}."
+
+
+def _unscored_modalities(table: ComparisonTable, joint: MethodRow) -> list[str]:
+    """Return the modalities of a joint model whose unimodal model was not trained, or has diverged."""
+    scored = {modality_of_row(row.method) for row in table.rows if math.isfinite(table.score(row))}
+    return [name for name in joint.training.modalities if name not in scored]
 
 
 def remedy_answer(table: ComparisonTable, *, after: str) -> str:
@@ -101,7 +129,7 @@ def remedy_answer(table: ComparisonTable, *, after: str) -> str:
 
 
 def choice_answer(table: ComparisonTable, chosen: MethodRow) -> str:
-    """Name the recommended method with its score, and why val has chosen it."""
+    """Name the recommended method with its score, why val has chosen it, and its gain over the best modality."""
     joins_heads = FUSED in chosen.val and chosen.primary != FUSED
     use = f"Use {label_of_row(chosen.method)}{f' with `{chosen.primary}`' if joins_heads else ''}"
     use += f": {decimal(table.score(chosen))}"
@@ -110,9 +138,24 @@ def choice_answer(table: ComparisonTable, chosen: MethodRow) -> str:
     gap = chosen.val_difference
     best = gap and table.row(gap.against)
     if not gap or not best or gap.mean > -ROUNDING:
-        return f"{use}, the best on val."
+        return f"{use}, the best on val.{_gain_over_unimodal(table, chosen)}"
     cost = f"{decimal(chosen.training.cost / best.training.cost, 2)} times its cost"
-    return f"{use}, within noise of the best on val ({label_of_row(best.method)}), at {cost}."
+    near = f"within noise of the best on val ({label_of_row(best.method)})"
+    return f"{use}, {near}, at {cost}.{_gain_over_unimodal(table, chosen)}"
+
+
+def _gain_over_unimodal(table: ComparisonTable, chosen: MethodRow) -> str:
+    """Return a sentence to append; empty if the chosen model is unimodal, or none of the others is."""
+    gain = chosen.gain_over_unimodal
+    single = table.control(BEST_SINGLE)
+    if gain is None or single is None:
+        return ""
+    text = (
+        f" Its gain over {label_of_row(single.method)} is {with_interval(gain)}{_limits(table, chosen, single, gain)}"
+    )
+    if unscored := _unscored_modalities(table, chosen):
+        text += f"; there is no score of {join_words(unscored)} alone"
+    return f"{text}."
 
 
 def _remedies(table: ComparisonTable) -> list[MethodRow]:

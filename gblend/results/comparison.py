@@ -118,8 +118,10 @@ def compare_runs(runs: Sequence[FinishedRun], *, data: str = "") -> ComparisonRe
     tables = tuple(replace(table, windows=evaluated.views) for table in tables)
     val_guess = guess_of(runs, replace(tables[0], split="val")) if len(tables[0].rows) > 1 else None
     advice = advise(tables[0], guess_of(runs, tables[0]), val_guess=val_guess)
-    # A single run is described by its own files, unless its dataset is given.
-    data_notes = stored.notes(tables[0].split) if data or len(runs) > 1 else []
+    data_notes = []
+    if data or len(runs) > 1:  # A single run is described by its own files, unless its dataset is given.
+        data_notes += stored.fold_notes(tables[0].split, {table.task: table.metric for table in tables})
+        data_notes += stored.notes(tables[0].split)
     trained = [run for run in runs if run.history]
     if trained and all(map(has_diverged, trained)):  # More clips would not help.
         useless = f"No model is of any use: {divergence(trained[0])}."
@@ -139,7 +141,7 @@ def compare_runs(runs: Sequence[FinishedRun], *, data: str = "") -> ComparisonRe
         tables=tables,
         predictors=tuple(predictor_rows(results, table) for table in tables),
         advice=advice,
-        notes=(*notes_on(runs), *evaluated.notes, *data_notes),
+        notes=tuple(dict.fromkeys([*notes_on(runs), *evaluated.notes, *data_notes])),
         lacks_groups=bool(stored.why_no_groups),
         views=evaluated.side_by_side,
     )

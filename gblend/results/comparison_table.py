@@ -90,7 +90,11 @@ def comparison_table(
         others = {name: control for name, control in controls.items() if control != method}
         gains = {name: between(compared[method], compared[control]) for name, control in others.items()}
         gap = between(on_val[method], on_val[best]) if best and method in candidates.keys() - {best} else None
-        rows.append(_method_row(own, split=split, gains=gains, val_difference=gap, training=training[method]))
+        row = _method_row(own, split=split, gains=gains, val_difference=gap, training=training[method])
+        if BEST_SINGLE in controls and method in candidates and not modality_of_row(method):
+            primary = scores_by(_primary, own, split=split, task=task)
+            row = replace(row, gain_over_unimodal=between(primary, compared[controls[BEST_SINGLE]]))
+        rows.append(row)
     return ComparisonTable(
         task=task,
         tasks=tasks,

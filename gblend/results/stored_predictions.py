@@ -10,6 +10,7 @@ import numpy as np
 from gblend.data.annotations import with_annotations
 from gblend.data.choose_window import CENTRAL, Views
 from gblend.data.clip_index import ClipIndex, resolve_modalities
+from gblend.data.fold_notes import fold_notes, rare_class_notes
 from gblend.data.split import open_split
 from gblend.errors import InputError, StoreError
 from gblend.process.progress import progress
@@ -18,11 +19,12 @@ from gblend.runs.evaluation_files import clip_scores_path, evaluation_path
 from gblend.runs.finished_runs import FinishedRun
 from gblend.runs.identity.dataset_location import find_dataset
 from gblend.runs.identity.run_files import ANNOTATIONS_FILE
-from gblend.schemas.heads import heads_by_task
+from gblend.schemas.heads import heads_by_task, tasks_by_key
 from gblend.schemas.run import OUTPUTS_FILE, RunResult
 from gblend.scoring.block_metrics import TaskScores
 from gblend.scoring.clip_scores import read_clip_scores
 from gblend.scoring.combine_heads import MaskedLogProbs
+from gblend.scoring.head_metrics import ACCURACY
 from gblend.scoring.head_outputs import HeadOutputs, load_outputs, same_labels
 from gblend.scoring.predictors import choice_of, combine_outputs, prediction_of_head
 from gblend.storage.dataset_files import read_dataset_info
@@ -114,6 +116,22 @@ class StoredPredictions:
                 f"The groups of the clips cannot be found, so intervals may be too narrow: {self.why_no_groups}."
             )
         return list(dict.fromkeys(notes))
+
+    def fold_notes(self, split: str, metrics: Mapping[str, str]) -> list[str]:
+        """Report what limits the scores on folds. ``metrics`` has the metric of each task, by key."""
+        runs = [run for run in self._runs.values() if run.result.fold and split in run.result.scores]
+        # The classes of other annotations may differ.
+        by_fold = {run.result.fold: run for run in runs if _clip_settings(run)[1:] == _clip_settings(runs[0])[1:]}
+        folds = [self._index(run, split) for run in by_fold.values()]
+        if not folds or not all(folds):  # `notes` reports a dataset that cannot be found.
+            return []
+        run = next(iter(by_fold.values()))
+        data = self._data or find_dataset(run.directory, run.config)
+        info = read_dataset_info(data)
+        info = with_annotations(data, info, run.config.get(ANNOTATIONS_FILE) or info.annotations)
+        by_class = {key: task for key, task in tasks_by_key(info.tasks).items() if metrics.get(key) != ACCURACY}
+        # Runs of earlier releases have not stored all `fold_notes`.
+        return [*fold_notes(data, info, run.result.fold), *rare_class_notes([*filter(None, folds)], by_class)]
 
     def _outputs(self, run: FinishedRun, scoring: Scoring) -> tuple[dict[str, HeadOutputs], Sequence[str]]:
         """Return the outputs by task key, and the ids of their clips, which only evaluations store."""

@@ -60,6 +60,8 @@ class MethodRow:
     """Number of these folds. Each may have several seeds."""
     stacked_seeds: tuple[int, ...] = ()
     """Seeds that are scored by ``stack`` in place of the fused head, because its loss weight was always 0."""
+    gain_over_unimodal: Difference | None = None
+    """Of a joint model that can be recommended: its primary predictor minus the best unimodal model."""
 
     @property
     def is_mixed(self) -> bool:

@@ -15,6 +15,7 @@ from gblend.results.differences import plain_predictor
 from gblend.runs.finished_runs import FinishedRun
 from gblend.runs.trained_network import stored_inputs
 from gblend.schemas.heads import FUSED, branch_of, branches_of, task_key_of
+from gblend.schemas.run import HeadScore
 from gblend.scoring.compared_by import measured_by
 
 
@@ -30,6 +31,10 @@ class TrainingSummary:
     """Of the fused or only head on T', at the kept epoch; for all tasks together, the mean over tasks. May be NaN."""
     runs_at_epoch_0: int
     """Number of runs that have returned to their fitted heads."""
+    clips: float = 0.0
+    """Clips behind ``score``. A unimodal model has fewer if some lack its modality."""
+    modalities: tuple[str, ...] = ()
+    """Modalities of the joint model; empty if they are unknown."""
 
 
 def summarize_training(
@@ -40,7 +45,8 @@ def summarize_training(
     for run in runs:
         by_method.setdefault(run.result.method, []).append(run)
     heads = {head for run in runs if not _method(run).is_ensemble for head in branches_of(run.result.heads)}
-    encoders = {name: _count_modalities(own[0]) or len(heads - {FUSED}) or 1 for name, own in by_method.items()}
+    modalities = {name: _modalities(own[0]) for name, own in by_method.items()}
+    encoders = {name: len(modalities[name]) or len(heads - {FUSED}) or 1 for name in by_method}
     costs = {name: fmean(_encoder_epochs(run, encoders[name]) for run in own) for name, own in by_method.items()}
     epochs = [fmean(run.result.epochs for run in own) for own in by_method.values() if not _method(own[0]).has_solver]
     unit = costs[naive] if naive else max(encoders.values()) * min(epochs, default=1)
@@ -50,6 +56,8 @@ def summarize_training(
             epochs=fmean(map(_allowed_epochs, own)),
             score=fmean(_train_score(run, task, metric) for run in own),
             runs_at_epoch_0=sum(run.result.kept_epoch == 0 for run in own),
+            clips=fmean(sum(score.count for score in _train_scores(run, task)) for run in own),
+            modalities=modalities[name],
         )
         for name, own in by_method.items()
     }
@@ -60,9 +68,9 @@ def _method(run: FinishedRun) -> Method:
     return method_of_row(run.config.get("method", run.result.method))
 
 
-def _count_modalities(run: FinishedRun) -> int:
+def _modalities(run: FinishedRun) -> tuple[str, ...]:
     inputs = stored_inputs(run.directory) if run.directory else None
-    return len(inputs.modalities if inputs else run.config.get("modalities") or ())
+    return tuple(inputs.modalities if inputs else run.config.get("modalities") or ())
 
 
 def _encoder_epochs(run: FinishedRun, encoders: int) -> float:
@@ -94,11 +102,15 @@ def _allowed_epochs(run: FinishedRun) -> float:
 
 
 def _train_score(run: FinishedRun, task: str, metric: str) -> float:
+    values = [measured_by(score, metric).value for score in _train_scores(run, task)]
+    return fmean(values) if values else math.nan
+
+
+def _train_scores(run: FinishedRun, task: str) -> list[HeadScore]:
     kept = [record for record in run.history if record.epoch == run.result.kept_epoch] or run.history[-1:]
-    scores = [
-        measured_by(score, metric).value
+    return [
+        score
         for record in kept
         for head, score in record.train.items()
         if branch_of(head) == plain_predictor(run.result) and task in ("", task_key_of(head))
     ]
-    return fmean(scores) if scores else math.nan

@@ -28,12 +28,13 @@ def data(tmp_path_factory):
 def compare(data, tmp_path):
     """Store each run with some seeds. ``fits`` has the training scores that are not 1."""
 
-    def load(*runs, seeds=(0, 1), fits=None, data=data):
+    def load(*runs, seeds=(0, 1), fits=None, data=data, modalities=()):
         for each in [replace(each, seed=each.seed + seed) for each in runs for seed in seeds]:
-            fit = dict.fromkeys(each.heads, score((fits or {}).get(each.method, 1.0)))
+            clips = each.primary_score("test").count
+            fit = dict.fromkeys(each.heads, score((fits or {}).get(each.method, 1.0), count=clips))
             last = EpochRecord(epoch=each.epochs, train=fit, heldout=fit, weights={}, learning_rate=0.1)
             directory = tmp_path / "runs" / gb.RunSpec(method=each.method, seed=each.seed).name
-            write_run(directory, each, [last], config={"method": each.method, "data": data})
+            write_run(directory, each, [last], config={"method": each.method, "data": data, "modalities": modalities})
             write_predictions(directory, each)
         return gb.load_comparison(tmp_path)
 
@@ -57,7 +58,7 @@ def test_three_questions_are_answered_in_order(compare):
         "Both fit their training clips.",
         "Online Gradient-Blending clearly beats naive (+0.305 ±). Cannot tell whether it beats equal weights "
         "(+0.005 ±). `--folds 5` would narrow it most.",
-        "Use equal weights: 0.900, the best on val.",
+        "Use equal weights: 0.900, the best on val. Its gain over audio alone is +0.100 ±.",
     ]
     assert comparison.to_text(brief=True).splitlines()[:3] == comparison.advice[:3]
     assert comparison.table["cost"].to_pylist() == [0.5, 0.5, 1.0, 1.0, 3.0]
@@ -70,12 +71,12 @@ def test_three_questions_are_answered_in_order(compare):
             (0.76, 0.88),
             "Use audio alone: 0.800, within noise of the best on val (naive joint training), at 0.50 times its cost.",
         ),
-        ((0.87, 0.88), "Use naive joint training: 0.600, the best on val."),
+        ((0.87, 0.88), "Use naive joint training: 0.600, the best on val. Its gain over audio alone is −0.200 ±."),
     ],
 )
 def test_a_costlier_method_must_lead_on_val_by_a_standard_error(compare, on_val, answer):
     naive = [run("naive", 0.6, val=value, seed=seed) for seed, value in enumerate(on_val)]
-    assert compare(*SINGLES, *(replace(each, seed=1) for each in SINGLES), *naive, seeds=[0]).advice[2] == answer
+    assert answers(compare(*SINGLES, *(replace(each, seed=1) for each in SINGLES), *naive, seeds=[0]))[2] == answer
 
 
 @pytest.mark.guarantee("calibrated-verdict")
@@ -91,6 +92,7 @@ def test_one_seed_or_four_groups_prove_nothing(compare, tmp_path, seeds, groups,
     assert text.startswith("Cannot tell whether joint training hurts: naive scores 0.600, audio alone 0.800 (−0.200 ±")
     assert text.count(lack) == 1
     assert "clearly" not in text
+    assert "at most" not in text
 
 
 def test_unstable_seeds_ask_for_more_seeds(compare):
@@ -154,7 +156,7 @@ def test_stack_is_recommended_but_earns_no_lead_over_naive_training(compare):
     equal = replace(result("equal", 0, {"audio": 0.9, "fused": 0.4}), predictions=stack, predict_by="stack")
     assert answers(compare(*HURT, equal))[1:3] == [
         "Equal weights clearly lose to naive (−0.200 ±).",
-        "Use equal weights with `stack`: 0.900, the best on val.",
+        "Use equal weights with `stack`: 0.900, the best on val. Its gain over audio alone is +0.100 ±.",
     ]
 
 
@@ -194,3 +196,30 @@ def test_lost_groups_are_named_and_only_their_return_computes_the_verdict_again(
     monkeypatch.delattr(StoredPredictions, "read")
     found.write_report(tmp_path / "page.html", data=data, clips_per_split=0)
     assert [page.advice.sentences for page in pages] == [found.advice] * 2
+
+
+@pytest.mark.parametrize(
+    ("singles", "naive", "verdict"),
+    [
+        ([run("uni:look", 0.4)], 0.95, "Cannot tell .* takes scores of `uni:audio`. .* no score of audio alone"),
+        ([run("uni:look", 0.4), SINGLES[0]], 0.95, "Joint training clearly helps"),
+        (SINGLES[:1], 0.6, "Joint training clearly hurts"),
+    ],
+)
+def test_only_helping_needs_every_modality_alone(compare, tmp_path, singles, naive, verdict):
+    data = write_clips(tmp_path / "data", modalities=["look", "audio"])
+    comparison = compare(*singles, run("naive", naive), data=data, modalities=["look", "audio"])
+    assert re.match(verdict, " ".join(comparison.advice))
+
+
+def test_training_scores_on_different_clips_give_no_diagnosis(compare):
+    first = compare(run("uni:audio", 0.9, clips=190), run("naive", 0.6), fits={"naive": 0.7}).advice[0]
+    assert first.startswith("Joint training clearly hurts")
+    assert "training clips" not in first
+
+
+def test_an_undecided_verdict_states_the_ends_of_its_interval(compare):
+    first = compare(*SINGLES, run("naive", 0.805)).advice[0]
+    pattern = r"\+0.005 ± (\S+)\)\. It loses at most (\S+), and gains at most (\S+)\. "
+    width, loss, gain = map(float, re.search(pattern, first).groups())
+    assert (loss, gain) == pytest.approx((width - 0.005, width + 0.005))

@@ -1,0 +1,38 @@
+"""Cells such as ``NA`` in a column of folds, with which R, pandas and spreadsheets write a missing value."""
+
+import re
+
+import pyarrow as pa
+
+from gblend.schemas.tables import pc
+
+NO_FOLD = re.compile(r"\s*(|na|#?n/a|<na>|nan|null|none|\\N|[-?.])\s*", re.IGNORECASE)
+
+MAX_NUMBERED_FOLDS = 20
+
+
+def with_empty_folds(columns: pa.Table) -> pa.Table:
+    """Make such cells null in the user's columns that are named like folds, or otherwise have a few whole numbers.
+
+    Among other texts, ``NA`` may be a value, such as North America.
+
+    >>> with_empty_folds(pa.table({"cv": ["1", "NA"], "Fold": ["a", "n/a"], "region": ["EU", "NA"]})).to_pydict()
+    {'cv': ['1', None], 'Fold': ['a', None], 'region': ['EU', 'NA']}
+    """
+    for at, field in enumerate(columns.schema):
+        column = columns.column(at)
+        if pa.types.is_dictionary(field.type):
+            column = column.cast(field.type.value_type)
+        if column.type not in (pa.string(), pa.large_string(), pa.float32(), pa.float64()):
+            continue
+        values = pc.unique(column).drop_null()
+        is_named = re.search(r"fold(?!er)", field.name, re.IGNORECASE)
+        if not is_named and len(values) > MAX_NUMBERED_FOLDS + 1:
+            continue
+        texts = values.cast(pa.string()).to_pylist()
+        is_missing = [bool(NO_FOLD.fullmatch(text)) for text in texts]
+        others = [text for text in texts if not NO_FOLD.fullmatch(text)]
+        if any(is_missing) and others and (is_named or all(map(str.isdigit, others))):
+            empty = pc.is_in(column, value_set=values.filter(is_missing))
+            columns = columns.set_column(at, field.name, pc.if_else(empty, None, column))
+    return columns
