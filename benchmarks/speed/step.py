@@ -174,7 +174,7 @@ def main() -> int:
     parser.add_argument("--check", action="store_true", help="exit with 1 if gblend is slower than the limit")
     args = parser.parse_args()
     device = torch.device(args.device)
-    config = RECIPES[args.recipe]()
+    config = RECIPES[args.recipe]().with_settings({"precise_bn_iters": 0})  # The plain loop has only steps.
     config = replace(
         config, epochs=args.epochs, batch_size=args.batch_size or config.batch_size, precision=args.precision
     )

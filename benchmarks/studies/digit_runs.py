@@ -37,6 +37,7 @@ def recipe(optimizer: str, rate: float) -> gb.TrainConfig:
         modalities=(VIDEO, AUDIO),
         batch_size=32,
         min_epoch_steps=37,
+        precise_bn_iters=0,
         predict_by="fused",
         model=gb.ModelConfig(encoders=encoders, fused_layers=1, fused_hidden=digit_models.WIDTH),
         optim=replace(base.optim, warmup_epochs=0.75),

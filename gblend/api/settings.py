@@ -41,7 +41,15 @@ from gblend.config.origins import Origin, TracedConfig
 from gblend.config.settings import Settings, setting_of, settings_to_repeat, to_flags
 from gblend.config.stored_recipe import StoredRecipe
 from gblend.config.train_config import Auto
-from gblend.config.versions import BASE_RECIPE, VERSION_KEY, changed_defaults, former_model, former_rules
+from gblend.config.versions import (
+    BASE_RECIPE,
+    PRECISE_BN,
+    VERSION_KEY,
+    changed_defaults,
+    former_model,
+    former_rules,
+    unchosen_settings,
+)
 from gblend.data.annotations import read_folds, with_annotations
 from gblend.errors import InputError
 from gblend.methods.own_settings import TRAIN_ON
@@ -200,7 +208,10 @@ def _with_begun_work(
 ) -> TracedConfig:
     """Fill in the values that the dataset, the hardware and the former defaults gave when the work began."""
     traced = traced.fill(changed_defaults(begun, has_multi_label=has_multi_label), Origin.BEGUN)
-    for name, value in former_rules(begun[VERSION_KEY]).items():
+    fixed = former_rules(begun[VERSION_KEY])
+    if PRECISE_BN in (unchosen := unchosen_settings(begun)):
+        fixed[PRECISE_BN] = unchosen[PRECISE_BN]
+    for name, value in fixed.items():
         if (chosen := setting_of(traced.config, name)) != value:
             raise InputError(
                 f"{name} is {chosen}, and an earlier release began the work in --out with {value}; leave it out, or "

@@ -233,7 +233,9 @@ class ModelConfig:
     This keeps a modality with many features from stopping the head's learning. 0, as in the paper, leaves it out.
     Unless it is 0, the fusions ``lmf`` and ``tokens`` normalize their inputs too."""
     fused_dropout: float = 0.0
-    """Dropout on the fused features."""
+    """Dropout on the fused features; with ``fused_projection``, after it."""
+    unimodal_dropout: float = field(default=0.0, metadata=roles(Role.LATER))
+    """Dropout on the input of each unimodal head. The fused head reads the features without it."""
     head_init: Literal["random", "regression"] = field(
         default="random", metadata=roles(Role.LATER | Role.NOT_INHERITED)
     )
@@ -248,6 +250,10 @@ class ModelConfig:
     block_order: LiteralString = field(default="forward", metadata=roles(Role.RULE | Role.SHARED | Role.NOT_INHERITED))
     """``forward``: the last blocks of an encoder are the last in its forward pass.
     ``registered``, the order of its modules, is for work that began before 0.8.0."""
+    fused_dropout_position: LiteralString = field(
+        default="after-projection", metadata=roles(Role.RULE | Role.SHARED | Role.NOT_INHERITED)
+    )
+    """``before-projection`` is for work that began before 0.10.0."""
 
     def __post_init__(self) -> None:
         positive = ("visual_width", "visual_grid", "audio_width", "tensor_width", "fused_hidden")
@@ -279,7 +285,8 @@ class ModelConfig:
                     f"--model.{kind}-layers with nothing after it)"
                 )
         require(0.0 < self.visual_eps < math.inf, EPS, "positive, or None", self.visual_batch_norm_eps)
-        require(0.0 <= self.fused_dropout < 1.0, "model.fused_dropout", "in [0, 1)", self.fused_dropout)
+        for name in ("fused_dropout", "unimodal_dropout"):
+            require(0.0 <= getattr(self, name) < 1.0, f"model.{name}", "in [0, 1)", getattr(self, name))
         require(self.fused_layers >= 0, "model.fused_layers", "at least 0", self.fused_layers)
         require(self.fused_projection >= 0, "model.fused_projection", "at least 0", self.fused_projection)
         is_dropout = len(self.tensor_dropout) == 2 and all(0.0 <= rate < 1.0 for rate in self.tensor_dropout)
@@ -287,6 +294,9 @@ class ModelConfig:
         require_choices(self, "model.")
         require_one_of("model.fitted_features", self.fitted_features, ("eval", "train"))
         require_one_of("model.block_order", self.block_order, ("forward", "registered"))
+        require_one_of(
+            "model.fused_dropout_position", self.fused_dropout_position, ("after-projection", "before-projection")
+        )
         is_fusion = isinstance(self.fusion, str) and (self.fusion in get_args(Fusion) or ":" in self.fusion)
         require(
             is_fusion, "model.fusion", f"one of {', '.join(get_args(Fusion))}, or module:callable", repr(self.fusion)

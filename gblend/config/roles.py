@@ -45,7 +45,7 @@ class Role(Flag):
     NOT_INHERITED = auto()
     """The setting is not inherited from a source run, for another reason."""
     RULE = auto()
-    """The setting controls an automatic rule. Before version 7, the version of a run decided it."""
+    """The setting controls an automatic rule. Work from before the setting keeps the value of its version."""
 
 
 def roles(declared: Role) -> dict[type, Role]:

@@ -71,7 +71,7 @@ LATER_SETTINGS = names_with(TrainConfig, Role.LATER, whole_sections=True)
 
 RULES = names_with(TrainConfig, Role.RULE)
 
-RULES_WITHOUT_FLAG = ("default_windows", "model.fitted_features", "model.block_order")
+RULES_WITHOUT_FLAG = ("default_windows", "model.fitted_features", "model.block_order", "model.fused_dropout_position")
 """Only work of earlier releases has other values than their defaults."""
 
 
@@ -89,6 +89,8 @@ def idle_rules(settings: Settings) -> set[str]:
         idle |= {"keep_epoch_0", "model.fitted_features"}
     if not any(model["encoders"][name] for name in (*STORED_MODALITIES, "other")):
         idle.add("model.block_order")
+    if not (model["fused_layers"] and model["fused_projection"]):
+        idle.add("model.fused_dropout_position")
     return idle
 
 

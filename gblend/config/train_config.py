@@ -174,8 +174,12 @@ class OptimConfig:
     """Peak learning rate. It applies to the whole batch, so it does not depend on the number of workers."""
     momentum: float | None = None
     """Momentum of ``sgd``. None is 0.9. Other optimizers have no such setting."""
+    momentum_type: Literal["classical", "nesterov"] = field(default="classical", metadata=roles(Role.LATER))
+    """``nesterov`` gives ``sgd`` Nesterov momentum."""
     weight_decay: float = 1e-4
     """Weight decay: decoupled for ``adamw``, an L2 penalty for the others."""
+    weight_decay_on: Literal["all", "weights"] = field(default="all", metadata=roles(Role.LATER))
+    """``weights`` exempts biases, normalization layers and other parameters with at most one axis."""
     schedule: Literal["constant", "cosine", "step"] = "cosine"
     """Learning-rate schedule. ``step`` multiplies the learning rate by 0.1 at each of ``milestones``."""
     milestones: tuple[int | float, ...] = ()
@@ -193,6 +197,11 @@ class OptimConfig:
             raise InputError(
                 f"optim.momentum ({self.momentum}) is a setting of sgd, and {self.name} would ignore it; leave it out, "
                 "or set it to None where the recipe gives it"
+            )
+        if self.momentum_type == "nesterov" and (self.name != "sgd" or self.momentum == 0.0):
+            raise InputError(
+                f"optim.momentum_type nesterov needs optim.name sgd and a positive optim.momentum, got {self.name} and "
+                f"{self.momentum}; change these, or choose classical"
             )
         for name in ("weight_decay", "warmup_epochs"):
             require(0.0 <= getattr(self, name) < math.inf, f"optim.{name}", "at least 0", getattr(self, name))
@@ -260,6 +269,9 @@ class TrainConfig:
     The gradient stays the same except for rounding, BatchNorm and dropout."""
     batch_norm: Literal["local", "sync"] = field(default="local", metadata=roles(Role.GPU))
     """Clips from which BatchNorm computes its statistics in training: those of each worker, or those of all workers."""
+    precise_bn_iters: int = field(default=0, metadata=roles(Role.LATER))
+    """Precise BatchNorm: after every epoch of a run or probe, estimate the statistics from this many training batches.
+    0 keeps the running statistics, which lag behind the parameters in a short training."""
     missing: Literal["drop", "zero"] = field(default="drop", metadata=roles(Role.CLIPS | Role.HOLDOUT))
     """What to do with clips that lack a modality.
     ``drop`` leaves them out.
@@ -303,7 +315,7 @@ class TrainConfig:
         object.__setattr__(self, "init", self.init and path_text(self.init))
         for name in ("epochs", "batch_size", "micro_batches"):
             require(getattr(self, name) >= 1, name, "at least 1", getattr(self, name))
-        for name in ("patience", "min_epoch_steps"):
+        for name in ("patience", "min_epoch_steps", "precise_bn_iters"):
             require(getattr(self, name) >= 0, name, "at least 0", getattr(self, name))
         for name in self.modalities:
             known = f"{', '.join(STORED_MODALITIES)}, or a name that `gblend column` takes"

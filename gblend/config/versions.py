@@ -12,6 +12,7 @@
         decides the last blocks; windows suit the encoders; other heads stand in for a fused head that lacks a modality
     7   ``small-cpu`` and ``demo`` have another fused head, and a wider encoder of log-mel; the rules of
         version 6 are settings, and other heads stand in only if they beat the fused head
+    8   ``small-cpu`` and ``demo`` have precise BatchNorm; the dropout of a fused head follows its projection
 
 When a default changes what is trained, raise `VERSION` and add the former value to `former_defaults`.
 """
@@ -23,12 +24,13 @@ from gblend.config.settings import RULES, RULES_WITHOUT_FLAG, Settings, flatten_
 from gblend.errors import InputError
 from gblend.storage.urls import without_signatures
 
-VERSION = 7
+VERSION = 8
 
 VERSION_KEY = "settings_version"
 
 MULTI_LABEL_LOSS, HOLDOUT_LIMIT = "loss.multi_label", "blend.holdout_max_clips"
 RIVALS = "blend.rivals"
+PRECISE_BN = "precise_bn_iters"
 
 BASE_RECIPE = "base_recipe"
 """This key identifies no work, because the settings derived from it do.
@@ -78,6 +80,8 @@ RULES_OF_VERSION_6 = {
     "model.block_order": "forward",
 }
 
+RULES_OF_VERSION_7 = {"model.fused_dropout_position": "before-projection"}
+
 
 def version_of(stored: Settings) -> int:
     """Return the version of complete stored settings. Versions 1 and 2 wrote no number, and differ in their keys.
@@ -114,9 +118,11 @@ def former_defaults(version: int, *, recipe: str, has_multi_label: bool) -> dict
 
 def former_rules(version: int) -> dict[str, Any]:
     """Return the part of `former_defaults` that controls automatic rules. Work of that version had no other values."""
-    if version >= 7:
+    if version >= 8:
         return {}
-    return dict(RULES_OF_VERSION_6 if version == 6 else RULES_OF_VERSION_5)
+    if version == 7:
+        return dict(RULES_OF_VERSION_7)
+    return (RULES_OF_VERSION_6 if version == 6 else RULES_OF_VERSION_5) | RULES_OF_VERSION_7
 
 
 def rules_to_repeat(stored: Settings) -> dict[str, Any]:
@@ -130,7 +136,10 @@ def rules_to_repeat(stored: Settings) -> dict[str, Any]:
 
 def former_model(version: int, *, recipe: str) -> dict[str, Any]:
     """Return the part of `former_defaults` that is the model of ``small-cpu``."""
-    return dict(SMALL_MODEL_OF_VERSION_6) if version < 7 and recipe not in SAME_MODEL else {}
+    former = dict(SMALL_MODEL_OF_VERSION_6) if version < 7 and recipe not in SAME_MODEL else {}
+    if version < 8:
+        former[PRECISE_BN] = 0
+    return former
 
 
 def upgrade_settings(stored: Settings, *, has_multi_label: bool) -> dict[str, Any]:
@@ -161,7 +170,8 @@ def unchosen_settings(stored: Settings) -> dict[str, Any]:
     The work keeps their former values.
     """
     kept = flatten_settings(upgrade_settings(stored, has_multi_label=True))
-    return {name: kept[name] for name, since in ((MULTI_LABEL_LOSS, 3), (RIVALS, 4)) if kept[VERSION_KEY] < since}
+    first_versions = {MULTI_LABEL_LOSS: 3, RIVALS: 4, PRECISE_BN: 8}
+    return {name: kept[name] for name, since in first_versions.items() if kept[VERSION_KEY] < since}
 
 
 def changed_defaults(begun: Settings, *, has_multi_label: bool) -> dict[str, Any]:

@@ -22,7 +22,8 @@ from gblend.networks.prepare import prepare_for_training
 from gblend.schemas.features import fingerprint_of
 from gblend.schemas.heads import branch_of
 from gblend.storage.documents import to_json
-from gblend.training.loop import EpochRange, make_optimizer, train_networks
+from gblend.training.loop import EpochRange, train_networks
+from gblend.training.optimizer import make_optimizer
 from gblend.training.snapshots import LossSnapshot, snapshots_from_state, snapshots_to_state, take_snapshot
 from gblend.training.train_state import Learner, State, TrainState, with_prefix, without_prefix
 

@@ -20,8 +20,9 @@ from gblend.schemas import Task
 from gblend.schemas.heads import FUSED, head_name
 from gblend.scoring.temperature import fit_temperature
 from gblend.training.feature_pass import fit_pooling, start_at_class_frequencies
-from gblend.training.loop import EpochRange, make_optimizer, train_networks
+from gblend.training.loop import EpochRange, train_networks
 from gblend.training.loss import labelled
+from gblend.training.optimizer import make_optimizer
 from gblend.training.outputs import measure_features
 from gblend.training.train_state import Learner, TrainState
 

@@ -21,17 +21,18 @@ class ModalityProjection(nn.Module):
     well with 16 clips in a forward pass, but not with two, which many workers or a rare modality may leave.
     """
 
-    def __init__(self, dims: Sequence[int], *, width: int) -> None:
+    def __init__(self, dims: Sequence[int], *, width: int, dropout: float = 0.0) -> None:
         super().__init__()
         self.output_dim = width * len(dims)
         self.layers = nn.ModuleList(nn.Linear(dim, width) for dim in dims)
+        self.dropout = nn.Dropout(dropout)
         self._dims = list(dims)
         self._width = width
 
     def forward(self, x: Tensor) -> Tensor:
         """Map (batch, sum of dims) to (batch, output_dim)."""
         parts = zip(self.layers, x.split(self._dims, dim=1), strict=True)
-        return torch.cat([layer(normalize(part, width=self._width)) for layer, part in parts], dim=1)
+        return self.dropout(torch.cat([layer(normalize(part, width=self._width)) for layer, part in parts], dim=1))
 
 
 def normalize(features: Tensor, *, width: int) -> Tensor:
@@ -55,7 +56,13 @@ def fused_head(input_dim: int, classes: int, config: ModelConfig, dims: Sequence
     """
     layers: list[nn.Module] = [nn.Dropout(config.fused_dropout)]
     if config.fused_layers and config.fused_projection:
-        projection = ModalityProjection(dims if sum(dims) == input_dim else [input_dim], width=config.fused_projection)
+        dropout = 0.0
+        if config.fused_dropout_position == "after-projection":
+            # Before the LayerNorm, dropout would change the scale of the features between training and eval mode.
+            dropout = config.fused_dropout
+            layers = [nn.Identity()]  # Checkpoints name the layers by their positions.
+        parts = dims if sum(dims) == input_dim else [input_dim]
+        projection = ModalityProjection(parts, width=config.fused_projection, dropout=dropout)
         layers.append(projection)
         input_dim = projection.output_dim
     for _ in range(config.fused_layers):

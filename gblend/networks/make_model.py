@@ -27,6 +27,7 @@ from gblend.networks.fusion import (
 from gblend.networks.model import BlendModel
 from gblend.networks.resnet import Trunk
 from gblend.networks.resnet3d import last_stages
+from gblend.networks.unimodal_head import unimodal_head
 from gblend.schemas.heads import FUSED
 
 
@@ -52,7 +53,7 @@ def make_model(
         stored: State of a model with the same settings, which the caller loads afterwards. Pre-trained encoders are
             then made without their weights, so nothing is downloaded.
         architectures: The same for the pre-trained encoders of some modalities: the extra state of each.
-        settings_version: An earlier version brings its ``fitted_features`` and ``block_order``
+        settings_version: An earlier version brings its rules, such as ``block_order``
             (`gblend.config.versions`).
 
     Raises:
@@ -86,7 +87,8 @@ def make_model(
         if stored is None:
             _require_used_settings(encoders, config)
         heads: dict[str, nn.Module] = {
-            name: nn.Linear(encoder.output_dim, outputs) for name, encoder in encoders.items()
+            name: unimodal_head(encoder.output_dim, outputs, dropout=config.unimodal_dropout)
+            for name, encoder in encoders.items()
         }
         dims = [encoder.output_dim for encoder in encoders.values()]
         if config.fusion == "mid":

@@ -6,7 +6,7 @@ steps an epoch has.
 
 Fitted weights are large, so the first step must see the features that they were fitted on. Pre-trained encoders train
 with the features of eval mode (`BlendModel.keep_measured_features`). Other encoders need BatchNorm to learn, so theirs
-first gets the statistics of the training batches (`estimate_statistics`).
+first gets the statistics of the training batches (`gblend.training.precise_bn`).
 """
 
 from typing import cast
@@ -14,63 +14,26 @@ from typing import cast
 import numpy as np
 import torch
 from torch import Tensor, nn
-from torch.nn.modules.batchnorm import _BatchNorm
 
-from gblend.config import LossConfig, TrainConfig
-from gblend.data.batches import training_batches, training_loader
-from gblend.data.inputs import to_inputs
+from gblend.config import LossConfig
 from gblend.data.run_data import RunData
 from gblend.data.stored_clip_dataset import StoredClipDataset, WindowDataset
 from gblend.methods.linear import CHOICE_CLIPS, Examples, fit_by_val_loss
 from gblend.networks import distributed
 from gblend.networks.fusion import FillingFusion
 from gblend.networks.model import BlendModel, eager, eval_mode
+from gblend.networks.unimodal_head import DropoutLinear
 from gblend.schemas import FeatureSpec
 from gblend.scoring.combine_heads import head_mask
 from gblend.training.loss import class_weights_by_task, labelled
 from gblend.training.outputs import ClipOutputs, measure_features
-from gblend.training.step import set_modes
 
 MIN_RELATIVE_SD = 0.01
 """Floor of a feature's standard deviation, relative to their root mean square. A nearly constant feature would get a
 huge weight, and would decide the prediction as soon as fine-tuning moves it."""
 
 STATISTICS_BATCHES = 32
-"""Batches for `estimate_statistics`. The running statistics of PyTorch's default momentum average about 20."""
-
-
-@torch.no_grad()
-def estimate_statistics(model: BlendModel, data: RunData, config: TrainConfig, *, seed: int) -> None:
-    """Set the running statistics of every BatchNorm that trains to their mean over some training batches.
-
-    All workers call this together.
-    """
-    with eager(model), eval_mode(model):  # At its end, every layer returns to its mode.
-        set_modes(model)
-        norms = [part for part in model.modules() if isinstance(part, _BatchNorm) and part.training]
-        if not norms:
-            return
-        model.eval()
-        momenta = [norm.momentum for norm in norms]
-        for norm in norms:
-            norm.training, norm.momentum = True, None  # None is the cumulative average.
-            if norm.num_batches_tracked is not None:
-                norm.num_batches_tracked.zero_()
-        batches = training_batches(
-            len(data.train),
-            batch_size=config.batch_size,
-            entropy=(seed,),
-            rank=distributed.rank(),
-            world=distributed.world_size(),
-            micro_batches=config.micro_batches,
-        )
-        clips, device = data.train.select_modalities(model.modalities), next(model.parameters()).device
-        for batch in training_loader(clips, batches[:STATISTICS_BATCHES], (seed,)):
-            for piece in batch.to(device).split(config.micro_batches):
-                model(to_inputs(piece.arrays, data.spec, enlarged=piece.enlarged), piece.present)
-        for norm, momentum in zip(norms, momenta, strict=True):
-            norm.momentum = momentum
-        distributed.average_buffers(nn.ModuleList(norms))
+"""Batches for the BatchNorm statistics. The running statistics of PyTorch's default momentum average about 20."""
 
 
 @torch.no_grad()
@@ -133,7 +96,7 @@ def _last_layers(model: BlendModel) -> dict[str, nn.Linear]:
     return {
         branch: layer
         for branch, layer in layers.items()
-        if type(layer) is nn.Linear and layer.bias is not None and [*layers.values()].count(layer) == 1
+        if type(layer) in (nn.Linear, DropoutLinear) and layer.bias is not None and [*layers.values()].count(layer) == 1
     }
 
 

@@ -51,6 +51,7 @@ from gblend.storage.dataset_files import read_dataset_info
 from gblend.storage.documents import read_object, to_json, write_json
 from gblend.storage.files import exists
 from gblend.storage.outputs import require_writable_file
+from gblend.training.precise_bn import estimate_statistics
 from gblend.training.train_state import State, with_prefix, without_prefix
 
 CPU = torch.device("cpu")
@@ -149,6 +150,15 @@ def _restore(directory: str, settings: Settings, spec: RunSpec, state: State, *,
     kept = {name: value for name, value in state.items() if not name.startswith(("refit.", "weights."))}
     trainer.load_state_dict(kept | with_prefix("weights", trainer.estimator.state_dict()))  # No probe is resumed.
     trainer.has_kept_parameters = bool(trainer.kept_parameters and without_prefix(state, "refit"))
+    if trainer.train_state.step:  # The checkpoint at the end of an epoch has these statistics already.
+        estimate_statistics(
+            trainer.model,
+            data,
+            trainer.config,
+            max_batches=trainer.config.precise_bn_iters,
+            seed=trainer.seed,
+            weights=data.sampling_weights,
+        )
     trainer.choose_stand_in()
     trainer.close()
     return trainer

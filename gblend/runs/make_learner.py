@@ -19,7 +19,7 @@ from gblend.networks.transfer import copy_fitting
 from gblend.runs.source_run import Start, start_model
 from gblend.schemas.heads import FUSED
 from gblend.training.feature_pass import fit_pooling
-from gblend.training.loop import make_optimizer
+from gblend.training.optimizer import make_optimizer
 from gblend.training.step_hooks import StepHook, check_hook
 from gblend.training.train_state import Learner
 

@@ -46,6 +46,7 @@ from gblend.schemas.run import CONFIG_FILE, RESULT_FILE, STATE_DIRECTORY
 from gblend.storage.documents import read_object
 from gblend.storage.files import delete
 from gblend.training.loss import class_weights_by_task
+from gblend.training.precise_bn import trained_norms
 
 logger = logging.getLogger(__name__)
 
@@ -305,6 +306,7 @@ class _CheckedNetwork:
     memory_bytes: int
     has_whisper: bool
     trains_encoders: bool
+    trains_batch_norm: bool
 
 
 def _run_facts(loaded: RunData, networks: Sequence[_CheckedNetwork]) -> RunFacts:
@@ -314,6 +316,7 @@ def _run_facts(loaded: RunData, networks: Sequence[_CheckedNetwork]) -> RunFacts
         has_val="val" in loaded.splits,
         has_whisper=any(network.has_whisper for network in networks),
         trains_encoders=any(network.trains_encoders for network in networks),
+        trains_batch_norm=any(network.trains_batch_norm for network in networks),
     )
 
 
@@ -344,7 +347,12 @@ def _check_network(
         memory_bytes += max(find_method(name).memory_bytes(loaded) for name in methods)
     prepare_for_training(network, config, compute)
     has_whisper = any(isinstance(part, AudioFeatures) and part.is_whisper for part in network.modules())
-    return _CheckedNetwork(memory_bytes=memory_bytes, has_whisper=has_whisper, trains_encoders=trains_encoders)
+    return _CheckedNetwork(
+        memory_bytes=memory_bytes,
+        has_whisper=has_whisper,
+        trains_encoders=trains_encoders,
+        trains_batch_norm=bool(trained_norms(network)),
+    )
 
 
 PROCESS_BYTES = 500e6

@@ -24,7 +24,7 @@ from gblend.networks.model import BlendModel
 from gblend.process.logs import RUN_NOTES
 from gblend.runs.divergence import DivergenceCheck
 from gblend.runs.former_members import FormerMembers
-from gblend.runs.head_regression import estimate_statistics, fit_heads
+from gblend.runs.head_regression import STATISTICS_BATCHES, fit_heads
 from gblend.runs.history import RunHistory
 from gblend.runs.learning_check import first_judged_epoch
 from gblend.runs.recorder import RunRecorder
@@ -33,6 +33,7 @@ from gblend.runs.saver import RunSaver
 from gblend.runs.step_monitor import StepMonitor
 from gblend.runs.trained_layers import describe_trained_layers
 from gblend.training.loop import RUN_STREAM, EpochRange, continue_refit, train_networks
+from gblend.training.precise_bn import estimate_statistics
 
 logger = logging.getLogger(__name__)
 
@@ -132,7 +133,7 @@ class Trainer(RunState, FormerMembers):
                 logger.info(f"{self.recorder.progress.title}: {line}")
         if self.has_fitted_start:
             with self.monitor.timing("measuring"):
-                estimate_statistics(self.model, self.data, self.config, seed=self.seed)
+                estimate_statistics(self.model, self.data, self.config, max_batches=STATISTICS_BATCHES, seed=self.seed)
         self._fit_heads(self.model)
         self._measure(0, {}, 0.0, {})
         if self.may_return_to_start:

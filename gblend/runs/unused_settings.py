@@ -47,6 +47,7 @@ class RunFacts:
     has_whisper: bool
     trains_encoders: bool
     """Whether an encoder has a parameter that is not frozen."""
+    trains_batch_norm: bool
 
 
 def unused_settings(methods: Iterable[tuple[str, TrainConfig]], facts: RunFacts) -> dict[str, str]:
@@ -70,6 +71,8 @@ def _unused_by_run(name: str, config: TrainConfig, facts: RunFacts) -> dict[str,
     groups = []
     if not is_custom(name):
         groups += _of_method(method, config)
+        if not facts.trains_batch_norm:  # A custom method may add layers.
+            groups.append((["precise_bn_iters"], "without a BatchNorm layer that trains"))
     config = method.configure(config)
     read = {method.modality} if isinstance(method, Unimodal) else {*facts.modalities}
     groups += _of_modalities(config, read)
@@ -175,6 +178,8 @@ def _of_training(config: TrainConfig, facts: RunFacts) -> Unused:
         yield ["optim.schedule", "optim.milestones"], "in a run that ends before its warm-up does"
     if optim.milestones and min(optim.milestones) >= config.epochs:
         yield ["optim.milestones"], f"in a run that ends after epoch {config.epochs}"
+    if not optim.weight_decay:
+        yield ["optim.weight_decay_on"], "with --optim.weight-decay 0"
     if not facts.has_multi_label:
         yield ["loss.multi_label"], "without a multi-label task"
     if config.loss.callable:
@@ -210,6 +215,8 @@ def _of_method(method: Method, config: TrainConfig) -> Unused:
     if method.configure(plain).blend.scale != "one":
         unread.append("scale")
     yield _of_blend(unread), "with the chosen methods"
+    if method.heads == "fused":
+        yield ["model.unimodal_dropout"], "without a unimodal head"
     if has_estimates:
         yield from _of_super_epochs(method, config)
 

@@ -27,7 +27,7 @@ from gblend.data.run_data import RunData
 from gblend.data.sampler import ClipWeights
 from gblend.errors import InputError
 from gblend.networks import distributed
-from gblend.networks.backbones.encoder import PretrainedEncoder, is_pretrained
+from gblend.networks.backbones.encoder import PretrainedEncoder
 from gblend.networks.encoders import CustomEncoder
 from gblend.networks.model import BlendModel
 from gblend.schedule import learning_rate_at
@@ -35,20 +35,19 @@ from gblend.schemas.heads import FUSED
 from gblend.training.hook_arguments import Epoch, StepPosition
 from gblend.training.loss import class_weights_by_task
 from gblend.training.mixup import draw_mixup
+from gblend.training.optimizer import make_optimizer
 from gblend.training.pooled_inputs import pool_inputs
-from gblend.training.step import ActiveLearner, head_masks, parameters_outside, repeat_first_pass, train_step
+from gblend.training.precise_bn import estimate_statistics
+from gblend.training.step import ActiveLearner, head_masks, repeat_first_pass, train_step
 from gblend.training.step_hooks import overriding
 from gblend.training.step_trace import StepTrace, mark, with_marks
-from gblend.training.train_state import MODALITY, RATE_FACTOR, Learner, TrainState
+from gblend.training.train_state import Learner, TrainState
 
 RUN_STREAM = 0
 """Random stream of runs. All probes from epoch e of a run have the stream ``1 + e``."""
 
 MIXUP_DRAWS = 2
 """Ends the entropy of mixup, which keeps its draws apart from all others."""
-
-SGD_MOMENTUM = 0.9
-"""Momentum of SGD if the configuration has none."""
 
 
 @dataclass(frozen=True, kw_only=True, slots=True)
@@ -195,6 +194,9 @@ def train_networks(
 
         for learner in learners:
             distributed.average_buffers(learner.model)
+            estimate_statistics(
+                learner.model, data, config, max_batches=config.precise_bn_iters, seed=seed, part=part, weights=balanced
+            )
         train_state.epoch, train_state.step, train_state.generators = train_state.epoch + 1, 0, []
         train_state.sample_weights = None
         if after_epoch is not None:
@@ -276,64 +278,6 @@ def _share_gradients(learner: Learner, config: TrainConfig) -> torch.nn.Module:
     hooked = any(overriding(learner.hooks, name) for name in ("loss_weights", "before_fusion"))
     unused = foreign or hooked or config.missing == "zero" or any(weight == 0.0 for weight in learner.weights.values())
     return distributed.wrap_ddp(learner.model, unused=unused)
-
-
-def make_optimizer(
-    model: torch.nn.Module,
-    config: TrainConfig,
-    learned: torch.nn.Module | None = None,
-    *,
-    weighted_encoders: Mapping[str, torch.nn.Module] | None = None,
-) -> torch.optim.Optimizer:
-    """Create an optimizer for all parameters that are not frozen.
-
-    Pre-trained encoders have a learning rate of their own, relative to the others' (``model.encoders``).
-    The parameters of ``learned``, such as loss weights, get no weight decay, which would pull them towards 1.
-    The rates of ``weighted_encoders``, by modality, follow the loss weights (``blend.encoder_rates``).
-    """
-    optim = config.optim
-    trained = [parameter for parameter in model.parameters() if parameter.requires_grad]
-    encoders = [module for module in model.modules() if is_pretrained(module)]
-    pretrained = {parameter for encoder in encoders for parameter in encoder.parameters()}
-    groups: list[dict] = [{"params": [parameter for parameter in trained if parameter not in pretrained]}]
-    if any(parameter in pretrained for parameter in trained):
-        factor = config.model.encoders.learning_rate_factor
-        groups.append({"params": [p for p in trained if p in pretrained], RATE_FACTOR: factor})
-    if weighted_encoders:
-        groups = [part for group in groups for part in _split_by_encoder(group, weighted_encoders)]
-    if learned is not None and (of_hooks := [p for p in parameters_outside(learned, model) if p.requires_grad]):
-        groups.append({"params": of_hooks, "weight_decay": 0.0})
-    rate, decay = optim.learning_rate, optim.weight_decay
-    if optim.name == "sgd":
-        momentum = SGD_MOMENTUM if optim.momentum is None else optim.momentum
-        fused = True if any(parameter.is_cuda for parameter in trained) else None
-        optimizer = torch.optim.SGD(groups, lr=rate, momentum=momentum, weight_decay=decay, fused=fused)
-        optimizer.register_step_pre_hook(_start_momentum)
-        return optimizer
-    if optim.name == "adagrad":
-        return torch.optim.Adagrad(groups, lr=rate, weight_decay=decay)
-    kind = torch.optim.AdamW if optim.name == "adamw" else torch.optim.Adam
-    return kind(groups, lr=rate, weight_decay=decay, fused=True)
-
-
-def _split_by_encoder(group: dict, encoders: Mapping[str, torch.nn.Module]) -> list[dict]:
-    """Divide a group of parameters into one for each encoder, and one for the others."""
-    modalities = {parameter: name for name, encoder in encoders.items() for parameter in encoder.parameters()}
-    parts = {name: [p for p in group["params"] if modalities.get(p) == name] for name in (None, *encoders)}
-    return [group | {"params": part} | ({MODALITY: name} if name else {}) for name, part in parts.items() if part]
-
-
-def _start_momentum(optimizer: torch.optim.Optimizer, *_: object) -> None:
-    """Start the momentum of parameters at zero, which changes no step.
-
-    Fused SGD fails if some parameters have a momentum and others get their first gradient, such as those of a head
-    whose weight was 0.
-    """
-    for group in optimizer.param_groups:
-        if group["fused"] and group["momentum"] != 0.0:
-            for parameter in group["params"]:
-                if parameter.grad is not None and optimizer.state[parameter].get("momentum_buffer") is None:
-                    optimizer.state[parameter]["momentum_buffer"] = torch.zeros_like(parameter)
 
 
 def refit(

@@ -2,9 +2,11 @@
 
 import numpy as np
 import pytest
+import soundfile
 
 import gblend as gb
 from gblend.schemas import FeatureSpec, FlowSpec, RgbSpec, Task
+from tests.support.interrupted_runs import SAVED, stop_before
 from tests.support.shards import Clip, write_dataset
 from tests.support.trained_runs import history_of
 
@@ -70,3 +72,30 @@ def test_a_note_names_the_flag_for_clips_that_are_much_shorter_than_the_window(f
     settings = {"input.frame_step": frame_step, "modalities": ("logmel",), "epochs": 1}
     gb.fit(write_fixed_camera(tmp_path / "data"), gb.recipes.small_cpu().with_settings(settings), out=tmp_path / "run")
     assert sum("--input.frame-step" in line for line in lines) == count
+
+
+@pytest.fixture(scope="module")
+def tones(tmp_path_factory):
+    """60 clips, on which the recipe makes 20 steps."""
+    root = tmp_path_factory.mktemp("tones")
+    rng = np.random.default_rng(0)
+    rows = []
+    for at, split in enumerate(["train"] * 36 + ["val"] * 12 + ["test"] * 12):
+        tone = 0.3 * np.sin(np.arange(19_200) * (0.15 + 0.3 * (at % 3) + 0.0003 * at))
+        soundfile.write(root / f"{at}.wav", rng.normal(tone, 0.03), 16_000)
+        rows.append({"path": f"{at}.wav", "label": f"tone {at % 3}", "split": split})
+    return gb.preprocess(gb.Manifest.from_table(rows, videos=root), out=root / "data", modalities=["logmel"])
+
+
+@pytest.mark.guarantee("trained-baseline")
+def test_a_run_of_20_steps_has_the_score_of_its_parameters(tones, tmp_path):
+    assert gb.fit(tones, "small-cpu", out=tmp_path).scores["test"] >= 0.9
+
+
+def test_so_has_a_run_that_is_used_within_an_epoch(tones, tmp_path):
+    config = gb.recipes.small_cpu().with_settings({"epochs": 1, "min_epoch_steps": 20})
+    stop_before(
+        lambda: gb.fit(tones, config, out=tmp_path, compute=gb.ComputeConfig(checkpoint_every=18)), SAVED, times=2
+    )
+    scores = gb.load_run(tmp_path, unfinished=True).evaluate(views=1).to_json()
+    assert scores["heads"]["logmel"]["metrics"]["accuracy"] >= 0.9

@@ -5,10 +5,13 @@ import random
 import pytest
 import torch
 
+import gblend as gb
+from gblend.training.optimizer import make_optimizer
 from tests.support.cases import seeds
 from tests.support.plain_blending import (
     TOLERANCE,
     draw_problem,
+    drop_first_feature,
     heads_of,
     initial_parameters,
     new_optimizer,
@@ -31,7 +34,7 @@ def draw_run(seed):
 
 def assert_plain_steps(directory, data, config, weights):
     expected = initial_parameters(data, config)
-    optimizer = new_optimizer(expected)
+    optimizer = new_optimizer(expected, config.optim)
     by_head = dict(zip(heads_of(data), weights, strict=True))
     for epoch in range(config.epochs):
         plain_step(expected, optimizer, data.train, by_head, config, epoch=epoch)
@@ -59,6 +62,33 @@ def test_the_baselines_are_that_step_with_their_weights(seed, tmp_path):
     for method, weights in weights_by_method.items():
         train_run(tmp_path / method, method, config=config, data=data)
         assert_plain_steps(tmp_path / method, data, config, weights)
+
+
+@pytest.mark.parametrize("seed", seeds(8))
+def test_regularizers_act_where_they_belong(seed, tmp_path, monkeypatch):
+    monkeypatch.setattr(torch.nn.functional, "dropout", drop_first_feature)
+    data, config = draw_problem(seed)
+    rng = random.Random(f"regularizers {seed}")
+    choices = {
+        "model.unimodal_dropout": [0.0, 0.3],
+        "model.fused_dropout": [0.0, 0.2, 0.4],
+        "optim.weight_decay_on": ["all", "weights"],
+        "optim.momentum_type": ["classical", "nesterov"],
+    }
+    drawn = {name: rng.choice(values) for name, values in choices.items()}
+    config = config.with_settings({"epochs": 2, "optim.weight_decay": 0.1, **drawn})
+    train_run(tmp_path, "equal", config=config, data=data)
+    assert_plain_steps(tmp_path, data, config, [1 / (len(data.modalities) + 1)] * len(heads_of(data)))
+
+
+def test_weight_decay_on_weights_spares_norms_and_biases():
+    nn = torch.nn
+    model = nn.Sequential(nn.Conv1d(2, 2, 1), nn.BatchNorm1d(2), nn.LayerNorm((2, 3)), nn.Linear(3, 3))
+    for parameter in model.parameters():
+        parameter.grad = torch.zeros_like(nn.init.ones_(parameter))
+    optim = gb.OptimConfig(name="adamw", weight_decay=0.5, weight_decay_on="weights")
+    make_optimizer(model, gb.TrainConfig(name="decay", optim=optim)).step()
+    assert [name for name, each in model.named_parameters() if (each < 1).any()] == ["0.weight", "3.weight"]
 
 
 @pytest.mark.slow

@@ -18,7 +18,7 @@ from tests.support.setting_setups import TINY, Setup, Trials
 
 pytestmark = [pytest.mark.in_process, pytest.mark.slow]
 
-SECTIONS = ("input.", "model.", "optim.", "loss.", "blend.")
+SECTIONS = ("input.", "model.", "optim.", "loss.", "blend.", "precise_bn")
 
 SETTINGS = [name for name in setting_names(TINY) if name.startswith(SECTIONS) and name not in RULES]
 """``test_fitted_start.py`` and ``test_stand_in.py`` have the data on which each of the rules has an effect."""
@@ -84,6 +84,8 @@ VALUES = {
     "model.fused_hidden": 12,
     "model.fused_projection": 6,
     "model.fused_dropout": 0.3,
+    "model.unimodal_dropout": 0.3,
+    "precise_bn_iters": 1,
     "optim.learning_rate": 0.03,
     "optim.momentum": 0.5,
     "optim.weight_decay": 0.05,
@@ -172,7 +174,7 @@ SETUPS = {
 HOMES = {
     "rgb": "input.frame input.scale input.jitter input.crop input.flip input.transforms.rgb model.encoders.rgb "
     "model.visual",
-    "flow": "input.transforms.flow model.encoders.flow",
+    "flow": "input.transforms.flow model.encoders.flow precise_bn",
     "logmel": "input.mel input.time_masks input.band_masks input.transforms.logmel model.encoders.logmel model.audio",
     "r2plus1d": "model.r2plus1d",
     "mid": "model.mid",

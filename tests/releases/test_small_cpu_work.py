@@ -9,6 +9,7 @@ import torch
 import gblend as gb
 from gblend.jobs.cli import main
 from gblend.search.trial_config import write_schedule
+from gblend.storage.documents import read_json
 from tests.releases.add_small_cpu_work import ARCHIVE, COMPARE, FLAGS, TUNE
 from tests.support.trained_runs import history_of, parameters
 
@@ -76,3 +77,12 @@ def test_audio_weights_bring_their_width_to_the_new_head(weights):
     assert torch.equal(parameters(Path("run"))[stem], parameters(AUDIO_RUN)[stem])
     Path("copy.pt").unlink()
     train(arguments)  # Finished work does not need the file.
+
+
+def test_begun_work_keeps_its_running_statistics_and_the_position_of_its_dropout(capsys):
+    assert main([*COMPARE.split(), "--precise-bn-iters", "4"]) == 1
+    assert "an earlier release began the work in --out with 0" in capsys.readouterr().err
+    assert main(COMPARE.replace("equal", "dropout").split()) == 0
+    added = "comparison/runs/dropout-s0"
+    assert gb.load_run(added).config.precise_bn_iters == 0
+    assert read_json(f"{added}/config.json")["model"]["fused_dropout_position"] == "before-projection"

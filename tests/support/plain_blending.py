@@ -42,6 +42,21 @@ class Encoder(torch.nn.Linear):
         return super().forward(x).tanh()
 
 
+class NormalizedEncoder(Encoder):
+    def __init__(self, channels):
+        super().__init__(channels)
+        self.norm = torch.nn.BatchNorm1d(self.output_dim)
+        self.frozen = torch.nn.BatchNorm1d(self.output_dim).requires_grad_(False)
+
+    def forward(self, x):
+        return self.frozen(self.norm(super().forward(x)))
+
+
+def drop_first_feature(x, p=0.5, training=True, inplace=False):
+    """Replaces `F.dropout`, with a mask that does not depend on the order of the clips."""
+    return x * (torch.arange(x.shape[1]) > 0) / (1 - p) if p and training else x
+
+
 @dataclass(frozen=True, kw_only=True)
 class Clips:
     """A `WindowDataset` of vectors. A clip has values even for a modality that it lacks, which nothing may read."""
@@ -136,7 +151,7 @@ def copy_of(parameters):
     return {name: values.detach().clone().requires_grad_() for name, values in parameters.items()}
 
 
-def predict(parameters, clips, head):
+def predict(parameters, clips, head, *, dropout=0.0):
     """Return the logits and the labels of the clips that count for a head."""
 
     def linear(x, layer):
@@ -151,11 +166,13 @@ def predict(parameters, clips, head):
         parts = [
             linear(normalized(features(name)), f"heads.fused.1.layers.{at}") for at, name in enumerate(clips.inputs)
         ]
-        logits = linear(linear(torch.cat(parts, dim=1), "heads.fused.2").relu(), "heads.fused.4")
+        logits = linear(linear(F.dropout(torch.cat(parts, dim=1), dropout), "heads.fused.2").relu(), "heads.fused.4")
     elif branch == "fused":
-        logits = linear(torch.cat([features(name) for name in clips.inputs], dim=1), "heads.fused.1")
+        logits = linear(
+            F.dropout(torch.cat([features(name) for name in clips.inputs], dim=1), dropout), "heads.fused.1"
+        )
     else:
-        logits = linear(features(branch), f"heads.{branch}")
+        logits = linear(F.dropout(features(branch), dropout), f"heads.{branch}")
         counted &= clips.present[branch]
     by_task = logits.split([len(task.classes) for task in clips.tasks.values()], dim=1)
     return by_task[list(clips.tasks).index(key)][counted], clips.labels[key][counted]
@@ -174,16 +191,25 @@ def training_loss(logits, labels, smoothing):
     return labels.shape[1] * F.binary_cross_entropy_with_logits(logits, labels * (1 - smoothing) + smoothing / 2)
 
 
-def new_optimizer(parameters):
-    return torch.optim.SGD(parameters.values(), momentum=0.9)
+def new_optimizer(parameters, optim=None):
+    optim = optim or gb.OptimConfig(weight_decay=0.0)
+    groups = []
+    for name, values in parameters.items():
+        is_exempt = optim.weight_decay_on == "weights" and name.endswith("bias")
+        groups.append({"params": [values], "weight_decay": 0.0 if is_exempt else optim.weight_decay})
+    return torch.optim.SGD(groups, momentum=0.9, nesterov=optim.momentum_type == "nesterov")
 
 
 def plain_step(parameters, optimizer, clips, weights, config, *, epoch):
     """Take a step on the sum of w_i L_i (Eq. 7), with the learning rate of a cosine schedule."""
-    optimizer.param_groups[0]["lr"] = config.optim.learning_rate * (1 + math.cos(math.pi * epoch / config.epochs)) / 2
+    for group in optimizer.param_groups:
+        group["lr"] = config.optim.learning_rate * (1 + math.cos(math.pi * epoch / config.epochs)) / 2
     optimizer.zero_grad()
     smoothing = config.loss.label_smoothing
-    sum(w * training_loss(*predict(parameters, clips, head), smoothing) for head, w in weights.items() if w).backward()
+    for head, weight in weights.items():
+        dropout = config.model.fused_dropout if head[1] == "fused" else config.model.unimodal_dropout
+        if weight:
+            (weight * training_loss(*predict(parameters, clips, head, dropout=dropout), smoothing)).backward()
     optimizer.step()
 
 

@@ -47,7 +47,7 @@ CASES: dict[str, dict[str, Any]] = {
     "uncertainty": {},
     "tracked, two tasks": {"blend": replace(BLEND, smoothing=0.5)},
     "offline": {},
-    "online": {"blend": replace(BLEND, probe_end="best-v")},
+    "online": {"blend": replace(BLEND, probe_end="best-v"), "precise_bn_iters": 1},
     "online, one probe after another": {
         "blend": replace(BLEND, probes="sequential"),
         "optim": OptimConfig(learning_rate=0.05, clip_norm=0.5),
