@@ -12,11 +12,11 @@ CLIPS = 200
 LABELS = np.arange(CLIPS) % 4
 
 
-def write_clips(out: Path, *, groups: int = CLIPS) -> str:
+def write_clips(out: Path, *, groups: int = CLIPS, modalities=("vectors",)) -> str:
     """Write a dataset with so many groups in each split."""
     splits = np.repeat(["train", "val", "test"], CLIPS)
     names = [f"{split}{clip % groups}" for clip, split in enumerate(splits)]
-    features = {"vectors": np.arange(6 * CLIPS, dtype=np.float32).reshape(-1, 2)}
+    features = dict.fromkeys(modalities, np.arange(6 * CLIPS, dtype=np.float32).reshape(-1, 2))
     return gb.Dataset.from_arrays(features, np.tile(LABELS, 3), splits=splits, groups=names, out=out).path
 
 
