@@ -16,6 +16,7 @@ from gblend.methods import Naive, label_of_row, method_of_row, modality_of_row
 from gblend.report.page import PAPER, Figure, head_ink, panel
 from gblend.results.method_runs import (
     LossCurve,
+    SuperEpochEstimate,
     estimated_groups,
     group_runs,
     loss_curves,
@@ -23,7 +24,7 @@ from gblend.results.method_runs import (
     runs_by_method,
     task_keys,
 )
-from gblend.results.text_format import decimal, head_order
+from gblend.results.text_format import decimal, head_order, join_words
 from gblend.runs.finished_runs import FinishedRun
 from gblend.schemas.heads import FUSED, branches_of
 
@@ -179,10 +180,9 @@ def weights_figure(runs: Sequence[FinishedRun], *, size_px: tuple[int, int] = PA
 def _weights_caption(runs: Sequence[FinishedRun]) -> str:
     parts = ["Weight = (G / O²) / Σ (G / O²) (Eq. 5-6, Proposition 1), so the weights sum to 1."]
     for group, periods in estimated_groups(runs):
-        first, last = (max(period.heads, key=lambda head: head.weight.mean) for period in (periods[0], periods[-1]))
-        text = f"{group.subject} gives the largest weight to {first.head} ({decimal(first.weight.mean, 2)})"
+        text = f"{group.subject} gives {_largest_weight(periods[0])}"
         if len(periods) > 1:
-            text += f" in the first super-epoch and to {last.head} ({decimal(last.weight.mean, 2)}) in the last"
+            text += f" in the first super-epoch and {_largest_weight(periods[-1])} in the last"
         parts.append(f"{text}.")
         reasons = list(dict.fromkeys(reason for period in periods for reason in period.reasons))
         if len(reasons) == 1:
@@ -194,3 +194,11 @@ def _weights_caption(runs: Sequence[FinishedRun]) -> str:
             more = f" (and {len(warnings) - 1} similar warnings)" if len(warnings) > 1 else ""
             parts.append(f"Caution: {warnings[0]}{more}.")
     return " ".join(parts)
+
+
+def _largest_weight(period: SuperEpochEstimate) -> str:
+    largest = decimal(max(head.weight.mean for head in period.heads), 2)
+    heads = [head.head for head in period.heads if decimal(head.weight.mean, 2) == largest]
+    if len(heads) == len(period.heads):
+        return f"all heads the same weight ({largest})"
+    return f"the largest weight to {join_words(heads)} ({largest})"

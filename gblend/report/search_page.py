@@ -36,7 +36,7 @@ CURVES = (
     "Objective after every epoch. Trials that end with a dot are finished; those that end with "
     "a cross were stopped early or failed."
 )
-PARALLEL = "Each line is a trial: its settings and its objective. The highest has a strong line; paler ones are worse."
+PARALLEL = "Each line is a trial: its settings and its objective. The winner has a strong line; paler ones are worse."
 IMPORTANCE = (
     "Share of the objective's variance that each setting explains alone, by functional ANOVA of the finished trials "
     "that drew it."
@@ -114,9 +114,11 @@ def write_search_page(
         else [(name, value_text(value)) for name, value in best.trial_config.settings.items()],
         best_method="" if best is None else best.trial_config.method,
         figures={
-            "curves": section("Learning curves", replace(curves_figure(trials, metric, names), caption=CURVES)),
+            "curves": section("Learning curves", replace(curves_figure(trials, metric, names, best), caption=CURVES)),
             "parallel": section(
-                "Settings of all trials", replace(parallel_figure(trials, names), caption=PARALLEL), layout="scroll"
+                "Settings of all trials",
+                replace(parallel_figure(trials, names, best), caption=PARALLEL),
+                layout="scroll",
             ),
             "importance": section(
                 "Importance of settings",

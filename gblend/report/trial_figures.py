@@ -1,6 +1,6 @@
 """Figures of a search as inline SVG: learning curves, parallel coordinates, cost and importance.
 
-The color of a trial shows its method. The best trial has a strong line and the others have faint ones, so that common
+The color of a trial shows its method. The winner has a strong line and the others have faint ones, so that common
 settings of good trials become visible.
 
 `importance` says how much each setting influences the objective: functional ANOVA (Hutter et al., ICML 2014), with
@@ -100,6 +100,9 @@ def _distribution(domains: Sequence[Domain]) -> Any:
 NOT_DRAWN = -0.14
 """Height at which the line of a trial passes the axis of a setting that it did not draw."""
 
+TIED_AXIS = 0.01
+"""Length of the objective's axis if all trials have the same."""
+
 MAX_AXES = 12
 """Maximum number of parallel axes. If there are more, the settings that the most trials drew are shown."""
 
@@ -164,7 +167,7 @@ def _sorted_values(values: Collection[Any]) -> list[Any]:
     )
 
 
-def curves_figure(trials: Sequence[Trial], metric: str, names: tuple[str, ...]) -> Figure:
+def curves_figure(trials: Sequence[Trial], metric: str, names: tuple[str, ...], winner: Trial | None = None) -> Figure:
     """Plot the objective after every epoch.
 
     Finished trials end with a dot, stopped and failed trials with a cross.
@@ -172,11 +175,11 @@ def curves_figure(trials: Sequence[Trial], metric: str, names: tuple[str, ...]) 
     shown = [trial for trial in trials if trial.reached]
     if not shown:
         return Figure(missing="No trial has come to the end of an epoch.")
-    best = best_trial(trials)
+    best = winner or best_trial(trials)
     with panel("trial-curves", "Objective by epoch", heads=names, size_px=(440, 300)) as drawing:
         axes = drawing.axes
         for trial in shown:
-            colour, is_best = head_ink(trial.trial_config.method, names), trial is best
+            colour, is_best = head_ink(trial.trial_config.method, names), trial == best
             epochs, values = [results.epoch for results in trial.reached], [results.value for results in trial.reached]
             axes.plot(epochs, values, color=colour, alpha=1.0 if is_best else 0.35, linewidth=2.4 if is_best else 1)
             marker = {"finished": "o", "stopped": "x", "failed": "x", "running": ""}[trial.state]
@@ -186,17 +189,20 @@ def curves_figure(trials: Sequence[Trial], metric: str, names: tuple[str, ...]) 
     return Figure(panels=(drawing.svg,))
 
 
-def parallel_figure(trials: Sequence[Trial], names: tuple[str, ...]) -> Figure:
+def parallel_figure(trials: Sequence[Trial], names: tuple[str, ...], winner: Trial | None = None) -> Figure:
     """Draw the settings of each trial as a line through parallel axes. The last axis shows the objective."""
     shown = [trial for trial in trials if trial.state in ("finished", "stopped") and math.isfinite(trial.objective)]
     settings = parallel_axes(shown)
     if len(shown) < 2 or not settings:
         return Figure(missing="Parallel coordinates need two trials that differ.")
-    best = best_trial(trials)
+    best = winner or best_trial(trials)
     # Stopped trials have no place on the last axis, so they do not decide its ends.
     objectives = [trial.objective for trial in shown if trial.state == "finished"] or [t.objective for t in shown]
-    low, high = min(objectives), max(objectives)
-    objective_heights = {trial.number: (trial.objective - low) / (high - low or 1.0) for trial in shown}
+    low = min(objectives)
+    high = max(objectives)
+    if decimal(low) == decimal(high):
+        low -= TIED_AXIS
+    objective_heights = {trial.number: (trial.objective - low) / (high - low) for trial in shown}
     size_px = (120 + 78 * len(settings), 330)
     with panel("parallel", "Settings of every trial", heads=names, size_px=size_px) as drawing:
         axes = drawing.axes
@@ -212,7 +218,7 @@ def parallel_figure(trials: Sequence[Trial], names: tuple[str, ...]) -> Figure:
             heights = [setting.heights.get(trial.number, NOT_DRAWN) for setting in settings]
             if trial.state == "finished":
                 heights.append(objective_heights[trial.number])
-            is_best = trial is best
+            is_best = trial == best
             quality = min(max(objective_heights[trial.number], 0.0), 1.0)
             axes.plot(
                 range(len(heights)),

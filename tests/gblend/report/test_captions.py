@@ -61,3 +61,9 @@ def test_a_single_rule_is_named_and_several_are_left_to_the_table():
     assert "the table of G and O lists them" in weights_figure(several).caption
     assert "O = 0" not in weights_figure(several).caption
     assert "gives the largest weight to rgb (0.60)" in weights_figure([offline()]).caption
+
+
+def test_of_equal_weights_none_is_the_largest():
+    run = offline()
+    run = replace(run, estimates=tuple(replace(each, weights=(1 / 3,) * 3) for each in run.estimates))
+    assert "gives all heads the same weight (0.33)" in weights_figure([run]).caption

@@ -106,3 +106,10 @@ def test_the_page_of_a_search_without_a_winner_shows_every_trial_and_why_it_fail
     assert "It needs 6." in page
     assert "<dt>final_seeds</dt><dd>[4, 5]</dd>" in page
     assert f"torch {metadata.version('torch')}" in page
+
+
+def test_of_tied_trials_the_winner_has_the_strong_line_and_the_axis_has_a_length():
+    tied = [trial(number, 0.75, point={RATE: rate}) for number, rate in enumerate((0.1, 0.2))]
+    first, second = (parallel_figure(tied, methods_of(tied), winner) for winner in tied)
+    assert first.panels != second.panels
+    assert "0.740 0.750" in texts(first)
