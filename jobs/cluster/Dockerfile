@@ -25,6 +25,9 @@ RUN pip install --no-cache-dir -c constraints.txt setuptools wheel \
     && python -c "import sys, tomllib; project = tomllib.load(open('pyproject.toml', 'rb'))['project']; extras = project['optional-dependencies']; print(*project['dependencies'], *(one for name in filter(None, sys.argv[1].split(',')) for one in extras[name]), sep='\n')" "${EXTRAS}" > requirements.txt \
     && pip install --no-cache-dir -c constraints.txt -r requirements.txt
 
+# The versions in the base cannot be imported with the pinned cryptography.
+RUN pip install --no-cache-dir -c constraints.txt --upgrade pyOpenSSL adlfs
+
 COPY --chown=ray README.md LICENSE ./
 COPY --chown=ray schemas schemas
 COPY --chown=ray pipelines pipelines

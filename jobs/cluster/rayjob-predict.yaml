@@ -18,6 +18,8 @@ spec:
     gblend predict --run /shared/runs/online /shared/videos/test --out /shared/predictions.parquet --device cuda
   shutdownAfterJobFinishes: true
   # This retry is for the loss of the head node: the job continues on a new cluster, and keeps its finished rows.
+  # KubeRay 1.7 fails a job for good after 300 s without the dashboard, unless its operator has a larger
+  # RAYJOB_STATUS_CHECK_TIMEOUT_SECONDS.
   backoffLimit: 1
   rayClusterSpec:
     rayVersion: "2.61.0"

@@ -19,6 +19,8 @@ spec:
   shutdownAfterJobFinishes: true
   # The job replaces lost workers itself (--restarts). This retry is for the loss of the head node: the job continues on
   # a new cluster from its last save. Use 0 if a useless retry after an error costs too much.
+  # KubeRay 1.7 fails a job for good after 300 s without the dashboard, unless its operator has a larger
+  # RAYJOB_STATUS_CHECK_TIMEOUT_SECONDS.
   backoffLimit: 1
   rayClusterSpec:
     rayVersion: "2.61.0"
