@@ -24,6 +24,7 @@ from .data.batches import Batch
 from .data.decoded_clip import Clip
 from .data.run_data import RunData, load_run_data
 from .data.torch_dataset import ClipDataset
+from .dry_run.estimate import MethodEstimate, TrainingEstimate
 from .embedding.extractor import Extractor
 from .errors import ClusterError, GblendError, InputError, JobError, StoreError
 from .inference.export.clip_classifier import ClipClassifier, load_network
@@ -78,6 +79,7 @@ __all__ = [
     "LossPair",
     "Manifest",
     "Method",
+    "MethodEstimate",
     "ModelConfig",
     "ModelScore",
     "OnlineBlend",
@@ -97,6 +99,7 @@ __all__ = [
     "StoreError",
     "SuperEpoch",
     "TrainConfig",
+    "TrainingEstimate",
     "TransformsConfig",
     "TrialConfig",
     "auto",

@@ -27,6 +27,7 @@ def compare(
     seeds: tuple[int, ...] | None = None,
     folds: str = "",
     schedule: str = "",
+    dry_run: bool = False,
     compute: Flat[ComputeConfig] = COMPUTE,
     video: Unchanged[str] = None,
     recipe: Unchanged[TrainConfig] = None,
@@ -50,6 +51,7 @@ def compare(
             folds. Each fold is the test split once, with seeds of its own; the next fold is val, and the others train.
             Clips without a fold are left out.
         schedule: `best.json` of a search. Its settings replace those of the recipe, and flags replace both.
+        dry_run: Only try a few steps of every phase on the real workers, and print the projected time and memory.
         compute: Workers and their resources.
         video: A video to name in the command that uses the recommended model.
         recipe: The configuration without flags.
@@ -58,8 +60,18 @@ def compare(
     chosen = given or (config if recipe is None else ChangedRecipe.between(recipe, config))
     with invoked_as(example_file=video or ""):
         comparison = gblend.compare(
-            data, chosen, out=out, methods=methods, seeds=seeds, folds=folds, schedule=schedule, compute=compute
+            data,
+            chosen,
+            out=out,
+            methods=methods,
+            seeds=seeds,
+            folds=folds,
+            schedule=schedule,
+            compute=compute,
+            dry_run=dry_run,
         )
+    if isinstance(comparison, gblend.TrainingEstimate):
+        return Result(text=str(comparison), data=comparison.to_json())
     echo(f"\n{comparison.to_text(columns=terminal_columns(), program=gblend_here(), brief=True)}")
     best = comparison.recommended
     return Result(

@@ -17,6 +17,7 @@ _TRAINING = {
     "--gpus N": "GPUs of each run; chooses workers, loaders, precision and micro-batches",
 }
 _DATA = {"--data DIR": "dataset from `gblend preprocess`"}
+_DRY_RUN = {"--dry-run": "try every phase briefly, and project time and memory"}
 _RUN = {"--run DIR": "run directory"}
 
 COMMON_FLAGS = {
@@ -37,18 +38,20 @@ COMMON_FLAGS = {
     "train": {
         **_DATA,
         "--out DIR": "run directory",
-        "--method NAME": "default: equal; or naive, linear+equal, gblend-offline and others",
+        "--method NAME": "default: equal; or naive, gblend-offline, gblend-online and others",
         "--patience N": "stop after N epochs without a better score on val",
         "--schedule FILE": "best.json of `gblend tune`",
         "--log NAME...": "trackers: tensorboard, mlflow or wandb",
+        **_DRY_RUN,
         **_TRAINING,
     },
     "compare": {
         **_DATA,
         "--out DIR": "comparison directory",
-        "--methods NAME...": "such as naive equal gblend-offline",
+        "--methods NAME...": "such as naive equal gblend-offline gblend-online",
         "--seeds N...": "a run for each method and seed",
         "--folds N|COLUMN": "cross-validation, which tests on all clips",
+        **_DRY_RUN,
         **_TRAINING,
     },
     "tune": {

@@ -25,6 +25,7 @@ def train(
     method: str | None = None,
     seed: int | None = None,
     schedule: str = "",
+    dry_run: bool = False,
     compute: Flat[ComputeConfig] = COMPUTE,
     recipe: Unchanged[TrainConfig] = None,
     given: Unchanged[ChangedRecipe] = None,
@@ -43,12 +44,17 @@ def train(
         seed: Seed of the initialization, batches, windows and dropout. Default: 0. A run as the recipe brings its
             method and seed.
         schedule: `best.json` of a search. Its settings replace the recipe's settings, and flags replace both.
+        dry_run: Only try a few steps of every phase on the real workers, and print the projected time and memory.
         compute: Workers and their resources.
         recipe: The configuration without flags.
         given: The recipe and the flags of a command, in place of ``config`` and ``recipe``.
     """
     chosen = given or (config if recipe is None else ChangedRecipe.between(recipe, config))
-    run = gblend.fit(data, chosen, out=out, method=method, seed=seed, schedule=schedule, compute=compute)
+    run = gblend.fit(
+        data, chosen, out=out, method=method, seed=seed, schedule=schedule, compute=compute, dry_run=dry_run
+    )
+    if isinstance(run, gblend.TrainingEstimate):
+        return Result(text=str(run), data=run.to_json())
     if command := run.use_command(directory=out, data=data):
         echo(f"to use it: {as_typed_here(command)}")
     return Result(path=run.path, data={"report": f"{run.path}/report.html", **run.to_json()})

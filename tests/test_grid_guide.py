@@ -75,7 +75,7 @@ def test_the_noise_has_its_level(snr_db):
 @pytest.mark.usefixtures("download")
 def test_the_guide_leads_from_the_download_to_predictions_and_every_head_learns(tmp_path, monkeypatch, capsys):
     rng = np.random.default_rng(0)
-    for number in range(70):  # Fewer clips give BatchNorm too few steps to estimate its statistics.
+    for number in range(70):
         write_sentence(f"s{number}" if number else "lgwazp", "ab"[number % 2], rng)
     monkeypatch.setattr(sys, "argv", shlex.split(re.search(r"^python (.*)", LINES, flags=re.MULTILINE)[1]))
     SCRIPT["main"]()

@@ -60,7 +60,7 @@ def sections(page):
     return {title.lower().replace(" ", "-"): text for title, text in zip(parts[::2], parts[1::2], strict=True)}
 
 
-def guide_commands(name, directory):
+def guide_commands(name, directory, *, with_dry_runs=False):
     """The commands of a guide, with those of the shared steps where it says to follow them."""
     shared = sections("guides/large-datasets.md")
     text = re.sub(
@@ -68,7 +68,8 @@ def guide_commands(name, directory):
         lambda link: shared[link[1]],
         (DOCS / "guides" / f"{name}.md").read_text(),
     )
-    return commands_in("\n".join(blocks(text, "sh")).replace("$DIR", str(directory)))
+    commands = commands_in("\n".join(blocks(text, "sh")).replace("$DIR", str(directory)))
+    return [command for command in commands if with_dry_runs or "--dry-run" not in command]
 
 
 def with_flags(command, flags):

@@ -275,6 +275,7 @@ def _compare(training: _Training, page: ModelReport) -> Comparison:
     log_command("compare", "features", "--data", data, "--out", out, "--seeds", *map(str, seeds), *training.flags)
     train = partial(train_comparison, data, config, out=out, seeds=seeds, save=Comparison.save_table)
     comparison = again_if_changed(root, train)
+    assert isinstance(comparison, Comparison), "it is no dry run"
     compared = result_of(comparison)
     report_on(compared, out=f"{root}/{REPORT_FILE}", data=absolute(data), clips_per_split=0, next_steps=[], model=page)
     return comparison

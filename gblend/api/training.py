@@ -1,11 +1,13 @@
 """`fit` trains one model, and `compare` several methods with several seeds."""
 
 import logging
+import time
 from collections.abc import Callable, Iterable, Sequence
+from contextlib import nullcontext
 from dataclasses import replace
 from functools import partial
 from numbers import Integral
-from typing import SupportsIndex
+from typing import Any, Literal, SupportsIndex, overload
 
 from gblend.api.begun_work import started_settings
 from gblend.api.comparison import Comparison
@@ -17,6 +19,8 @@ from gblend.api.unused_warnings import warn_of_unused_settings
 from gblend.config import ComputeConfig, TrainConfig
 from gblend.data.annotations import fold_column
 from gblend.data.clip_index import resolve_modalities
+from gblend.dry_run.estimate import TrainingEstimate
+from gblend.dry_run.job import dry_run_plans
 from gblend.errors import InputError, JobError
 from gblend.methods import Method, MethodLike, Online, method_name
 from gblend.methods.own_settings import split_settings
@@ -55,6 +59,12 @@ logger = logging.getLogger(__name__)
 SEEDS = (0, 1, 2)
 
 
+@overload
+def fit(data: PathLike, config: Recipe, *, dry_run: Literal[False] = False, **options: Any) -> Run: ...
+@overload
+def fit(data: PathLike, config: Recipe, *, dry_run: Literal[True], **options: Any) -> TrainingEstimate: ...
+@overload
+def fit(data: PathLike, config: Recipe, *, dry_run: bool, **options: Any) -> Run | TrainingEstimate: ...
 def fit(
     data: PathLike,
     config: Recipe,
@@ -66,7 +76,8 @@ def fit(
     init: PathLike | None = None,
     compute: ComputeConfig | None = None,
     after_epoch: AfterEpoch | None = None,
-) -> Run:
+    dry_run: bool = False,
+) -> Run | TrainingEstimate:
     """Train one model and write its run directory. The same call resumes a stopped run, and reads a finished one.
 
     Args:
@@ -84,7 +95,9 @@ def fit(
         after_epoch: A function such as ``ray.tune.report``. It gets a dict with ``epoch``, the ``score`` on val, and
             the losses and loss weights by the names of their curves. The last call follows the end of the run, also of
             one that had finished before, and has the score of the stored model. The run trains in this process.
+        dry_run: Only try a few steps of every phase on the real workers, and return a `TrainingEstimate`.
     """
+    started_s = time.monotonic()
     stored = stored_recipe(config)
     if seed is None:
         seed = (stored and stored.seed) or 0
@@ -98,8 +111,10 @@ def fit(
     def choose(config: TrainConfig, schedule: TrialConfig | None) -> list[str]:
         return [method_name(method) if method else _default_method(data, out, config, schedule)]
 
-    require_no_live_comparison(out)
-    with claim_output(out):
+    require(not (dry_run and after_epoch), "after_epoch", "None in a dry run, which has no scores", repr(after_epoch))
+    if not dry_run:
+        require_no_live_comparison(out)
+    with nullcontext() if dry_run else claim_output(out):
         resolved = resolve_settings(
             config, data=data, out=out, compute=compute, schedule=schedule, init=init, choose_methods=choose
         )
@@ -113,10 +128,13 @@ def fit(
                 compute=compute,
                 recipe=resolved.preset,
                 directory_of=lambda run: out if run.method == name else f"{out}/probes/{run.name}",
+                read_only=dry_run,
             )
         warn_of_unused_settings(resolved, [plan])
         if not exists(f"{out}/{CONFIG_FILE}"):
             warn_of_late_changes(config, resolved.schedule)
+        if dry_run:
+            return _dry_run([plan], compute, out, started_s=started_s)
         callback = None if after_epoch is None else EpochCallback(method=name, report=after_epoch)
         if callback and ("val" not in plan.splits or config.blend.refit_splits):
             logger.warning("warning: after_epoch gets a score only while val has labels and is not trained on")
@@ -144,6 +162,12 @@ def _train(plans: Sequence[Plan], compute: ComputeConfig, out: str, callback: Ep
         train_plans(plans, compute, storage=out, after_epoch=callback and callback.after_epoch)
 
 
+def _dry_run(plans: Sequence[Plan], compute: ComputeConfig, out: str, *, started_s: float) -> TrainingEstimate:
+    if any(plan.pending for plan in plans):
+        compute = with_gpu_resources(compute, plans[0].config)
+    return dry_run_plans(plans, compute, out=out, started_s=started_s)
+
+
 def _default_method(data: str, out: str, config: TrainConfig, schedule: TrialConfig | None) -> str:
     if schedule is not None:
         return schedule.method
@@ -155,6 +179,12 @@ def _default_method(data: str, out: str, config: TrainConfig, schedule: TrialCon
     return default_method(modalities, config, built_in_defaults(config), pretrains=pretrains)
 
 
+@overload
+def compare(data: PathLike, config: Recipe, *, dry_run: Literal[False] = False, **options: Any) -> Comparison: ...
+@overload
+def compare(data: PathLike, config: Recipe, *, dry_run: Literal[True], **options: Any) -> TrainingEstimate: ...
+@overload
+def compare(data: PathLike, config: Recipe, *, dry_run: bool, **options: Any) -> Comparison | TrainingEstimate: ...
 def compare(
     data: PathLike,
     config: Recipe,
@@ -166,7 +196,8 @@ def compare(
     schedule: Schedule | None = None,
     init: PathLike | None = None,
     compute: ComputeConfig | None = None,
-) -> Comparison:
+    dry_run: bool = False,
+) -> Comparison | TrainingEstimate:
     """Train every method with every seed, and compare them. The same call keeps finished runs and resumes the others.
 
     Args:
@@ -184,6 +215,7 @@ def compare(
             function. Of a `TrainConfig`, it replaces the settings that equal the built-in recipe.
         init: A `Run` or `SearchResult` to start from, or its directory (`TrainConfig.init`).
         compute: Workers and their resources. Default: one process on the CPU for each run, on all cores.
+        dry_run: Only try a few steps of every phase on the real workers, and return a `TrainingEstimate`.
     """
     if seeds is None:
         seeds = SEEDS[:1] if folds else SEEDS
@@ -193,7 +225,7 @@ def compare(
     chosen = partial(
         train_comparison, methods=methods, seeds=run_seeds, folds=folds, schedule=schedule, init=init, compute=compute
     )
-    return chosen(data, config, out=out, save=Comparison.save)
+    return chosen(data, config, out=out, save=Comparison.save, dry_run=dry_run)
 
 
 def train_comparison(
@@ -208,8 +240,10 @@ def train_comparison(
     schedule: Schedule | None = None,
     init: PathLike | None = None,
     compute: ComputeConfig | None = None,
-) -> Comparison:
+    dry_run: bool = False,
+) -> Comparison | TrainingEstimate:
     """Do the work of `compare`. ``save`` writes the result; `auto` has a report of its own."""
+    started_s = time.monotonic()
     # The commands to continue with have the paths as the user gave them.
     as_given = {"data": data, "out": f"{out.rstrip('/')}/best"}
     commands = partial(next_commands, **as_given, compute=compute or ComputeConfig())
@@ -218,7 +252,7 @@ def train_comparison(
     if min(seeds, default=0) < 0:  # Here, because folds change the seeds.
         raise InputError(f"seeds must not be negative, got {min(seeds)}")
     choose = partial(_choose_methods, [methods] if isinstance(methods, str | type | Method) else methods, data, out)
-    with claim_output(out):
+    with nullcontext() if dry_run else claim_output(out):
         resolved = resolve_settings(
             config,
             data=data,
@@ -242,6 +276,7 @@ def train_comparison(
             recipe=resolved.preset,
             directory_of=lambda run: f"{out}/runs/{run.name}",
             group=out,
+            read_only=dry_run,
         )
         tested = resolved.folds or (config.fold,)
         each_fold = {fold: [seed * len(tested) + at for seed in seeds] for at, fold in enumerate(tested)}
@@ -257,6 +292,8 @@ def train_comparison(
         if not run_names(out):
             warn_of_late_changes(config, resolved.schedule)
         logger.info(f"comparing {_planned(plans, names, seeds=seeds, folds=folds)}")
+        if dry_run:
+            return _dry_run(plans, compute, out, started_s=started_s)
         _train(plans, compute, out)
         runs = [read_run(run.directory, config.predict_by, config.measure_by) for plan in plans for run in plan.runs]
         comparison = Comparison(compare_runs(runs, data=data), path=out, data=data, commands=commands)

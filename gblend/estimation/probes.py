@@ -19,6 +19,7 @@ from gblend.networks import distributed
 from gblend.networks.make_model import make_model
 from gblend.networks.model import BlendModel
 from gblend.networks.prepare import prepare_for_training
+from gblend.process.phases import phase
 from gblend.schemas.features import fingerprint_of
 from gblend.schemas.heads import branch_of
 from gblend.storage.documents import to_json
@@ -228,8 +229,9 @@ class Probes:
         def measure_branches(epoch: int, _rate: float) -> None:
             last = epoch == self.epoch_range.end_epoch
             if self.config.blend.probe_end == "best-v" or last:
-                for name, branch in branches.items():
-                    self.snapshots.setdefault(name, []).append(take_snapshot(branch, self.data, self.config.loss))
+                with phase("measurement"):
+                    for name, branch in branches.items():
+                        self.snapshots.setdefault(name, []).append(take_snapshot(branch, self.data, self.config.loss))
             if after_epoch is not None and not last:
                 after_epoch()
 

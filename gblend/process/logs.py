@@ -4,6 +4,7 @@ The library prints nothing. ``logging.basicConfig(level=logging.INFO)`` shows th
 """
 
 import logging
+import math
 from collections.abc import Callable, Iterator
 from contextlib import AbstractContextManager, contextmanager, nullcontext
 
@@ -27,17 +28,17 @@ The run's result and report have the same notes."""
 
 
 @contextmanager
-def muted(name: str) -> Iterator[None]:
-    """Drop the records of one logger during a ``with`` block, also those that workers forward."""
+def muted(name: str, *, below: float = math.inf) -> Iterator[None]:
+    """Drop a logger's records below a level during a ``with`` block, also those that workers forward."""
 
-    def drop(_: logging.LogRecord) -> bool:
-        return False
+    def is_kept(record: logging.LogRecord) -> bool:
+        return record.levelno >= below
 
-    logging.getLogger(name).addFilter(drop)
+    logging.getLogger(name).addFilter(is_kept)
     try:
         yield
     finally:
-        logging.getLogger(name).removeFilter(drop)
+        logging.getLogger(name).removeFilter(is_kept)
 
 
 def log_engine(job: str, engine: str) -> None:

@@ -78,6 +78,8 @@ class CheckpointManager:
     """Numbers of the checkpoints to delete after the next save; on worker 0 only."""
     appended: list[dict[str, Any]] = field(default_factory=list)
     """Size and SHA-256 of the items of `APPENDED` that are saved; on worker 0 only."""
+    written_bytes: list[int] = field(default_factory=list)
+    """Size of each checkpoint that this process has written; on worker 0 only."""
 
     def newest(self) -> State | None:
         """Load the newest checkpoint that every worker can read; None if there is none.
@@ -137,6 +139,7 @@ class CheckpointManager:
             APPENDED: self.appended,
         }
         write_index(path, index)
+        self.written_bytes.append(sum(size for size, _ in files.values()))
         self.obsolete += self.usable[:-1]
         self.usable = [*self.usable[-1:], self.number]
         while self.obsolete:

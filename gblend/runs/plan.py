@@ -132,12 +132,13 @@ def make_plan(
     test: Literal["scored", "hidden"] = "scored",
     recipe: TrainConfig | None = None,
     group: str = "",
+    read_only: bool = False,
 ) -> Plan:
     """Check data, settings and run directories, and put the runs in order.
 
     ``later_methods`` are methods of other runs that will build on the planned runs. Settings that only those methods
     read are accepted, and so are the settings of ``recipe``. All run directories with other settings are named in one
-    `OtherRunsError`. ``group`` is `Plan.group`.
+    `OtherRunsError`. ``group`` is `Plan.group`. With ``read_only``, finished runs are not tidied up.
     """
     if not methods or not seeds:
         raise InputError(f"at least one method and one seed are needed, got {list(methods)} and {list(seeds)}")
@@ -161,8 +162,11 @@ def make_plan(
     check_methods([*methods, *later_methods], modalities, config, loaded.tasks, recipe=recipe)
     class_weights_by_task(config.loss, loaded.class_counts or {}, loaded.tasks, torch.device("cpu"))
     specs = with_needed_runs([RunSpec(method=m, seed=seed) for seed in seeds for m in methods], modalities, config)
-    runs = join_refusals(partial(_plan_run, spec, data, config, loaded, directory_of) for spec in specs)
-    runs = [_after_divergence(run, [each.directory for each in runs if each.is_tried_again]) for run in runs]
+    runs = join_refusals(
+        partial(_plan_run, spec, data, config, loaded, directory_of, read_only=read_only) for spec in specs
+    )
+    tried_again = [run.directory for run in runs if run.is_tried_again]
+    runs = [_after_divergence(run, tried_again, read_only=read_only) for run in runs]
     compute = _with_workers_so_far(compute, runs)
     # Dividing one epoch into batches shows whether there are enough clips for every worker.
     sizes = {(each.batch_size, each.micro_batches) for each in configs.values()}
@@ -210,7 +214,13 @@ def make_plan(
 
 
 def _plan_run(
-    spec: RunSpec, data: str, config: TrainConfig, loaded: RunData, directory_of: Callable[[RunSpec], str]
+    spec: RunSpec,
+    data: str,
+    config: TrainConfig,
+    loaded: RunData,
+    directory_of: Callable[[RunSpec], str],
+    *,
+    read_only: bool,
 ) -> PlannedRun:
     """Return the plan of one run, with its progress so far and its cost."""
     directory, config = directory_of(spec), with_own_settings(spec.method, config)
@@ -223,11 +233,12 @@ def _plan_run(
         trained_by, result = result.workers, None
     else:
         trained_by = None if find_method(spec.method).is_ensemble else result.workers
-        delete_checkpoints(checkpoints)  # A job that was killed after the result was written may have left them.
+        if not read_only:
+            delete_checkpoints(checkpoints)  # A job that was killed after the result was written may have left them.
         stored = read_object(f"{directory}/{CONFIG_FILE}")
         if (first := stored.get("micro_batches", 1)) < config.micro_batches:
             logger.warning(f"note: the finished run {directory} is kept, although it began with micro_batches {first}")
-        if read_location(directory, stored).path != data:
+        if not read_only and read_location(directory, stored).path != data:
             write_location(directory, DatasetLocation(path=data, checksums=loaded.checksums))
     work = {
         "modalities": len(loaded.modalities),
@@ -245,7 +256,7 @@ def _plan_run(
     )
 
 
-def _after_divergence(run: PlannedRun, tried_again: Sequence[str]) -> PlannedRun:
+def _after_divergence(run: PlannedRun, tried_again: Sequence[str], *, read_only: bool) -> PlannedRun:
     """Mark an ensemble of retried runs as unfinished.
 
     A trained run that builds on them is too costly to discard.
@@ -254,7 +265,8 @@ def _after_divergence(run: PlannedRun, tried_again: Sequence[str]) -> PlannedRun
     if not (run.is_finished and diverged):
         return run
     if find_method(run.spec.method).is_ensemble:
-        delete(f"{run.directory}/{RESULT_FILE}")
+        if not read_only:
+            delete(f"{run.directory}/{RESULT_FILE}")
         return replace(run, is_finished=False)
     logger.warning(
         f"warning: {run.directory} was built on {diverged[0]}, which had diverged and is tried again; if that "

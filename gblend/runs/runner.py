@@ -29,6 +29,7 @@ from gblend.networks import distributed
 from gblend.networks.checkpoint import save_checkpoint
 from gblend.process.durations import Report
 from gblend.process.logs import redirect_log
+from gblend.process.phases import phase
 from gblend.runs.checkpoints import CheckpointManager, delete_checkpoints
 from gblend.runs.divergence import (
     FINITE_DIRECTORY,
@@ -213,14 +214,15 @@ class Runner:
             scores = join_runs(needed, self.data.tasks, metric) if distributed.rank() == 0 else None
         else:
             trainer = self._train(spec, directory, settings, needed, checkpoints, log)
-            scores = score_run(
-                trainer.final_model,
-                scored,
-                refitted=trainer.refitted,
-                untrained=trainer.untrained_heads,
-                missing=self.config.missing_in_training,
-                metric=metric,
-            )
+            with phase("scoring"):
+                scores = score_run(
+                    trainer.final_model,
+                    scored,
+                    refitted=trainer.refitted,
+                    untrained=trainer.untrained_heads,
+                    missing=self.config.missing_in_training,
+                    metric=metric,
+                )
             started_s = trainer.started_s
         result = None
         if scores is not None:
@@ -236,7 +238,8 @@ class Runner:
                 write_seen(f"{directory}/{SEEN_FILE}", [seen, *sources])
             log.replace_later()  # The services may have the result of an attempt that diverged, or was built on one.
             log.write(result)  # Before the run counts as finished, because nothing opens its log after that.
-            _write_run(directory, self.data, scores, trainer, result)
+            with phase("writing the run"):
+                _write_run(directory, self.data, scores, trainer, result)
             if used := list_directory(epochs := f"{directory}/{EPOCHS_DIRECTORY}"):
                 logger.info(f"{epochs} keeps the models of {len(used)} checkpoints; delete those that you do not need")
         return result
@@ -258,9 +261,7 @@ class Runner:
         """Train from the newest checkpoint, or from the start."""
         method, title = find_method(spec.method), with_label(self.label, f"{spec.method} seed {spec.seed}")
         started_s = time.monotonic()
-        make_trainer = prepare_trainer(
-            spec, self.data, self.config, settings=settings, needed=needed, compute=self.compute, device=self.device
-        )
+        make_trainer = self._prepare_trainer(spec, settings, needed)
         resumed, recorder = state_to_resume(saved, method, title=title), None
         if distributed.rank() == 0:
             log.objectives = self.objectives if self.after_epoch else None
@@ -290,6 +291,11 @@ class Runner:
                     log.replace_later(step=trainer.monitor.steps)
                 trainer.train()
         return trainer
+
+    def _prepare_trainer(self, spec: RunSpec, settings: Settings, needed: Mapping[str, str]) -> Callable[..., Trainer]:
+        return prepare_trainer(
+            spec, self.data, self.config, settings=settings, needed=needed, compute=self.compute, device=self.device
+        )
 
     def _result(
         self,

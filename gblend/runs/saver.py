@@ -3,6 +3,7 @@
 from dataclasses import dataclass
 
 from gblend.networks import distributed
+from gblend.process.phases import phase
 from gblend.process.termination import RunStoppedError, is_stop_requested
 from gblend.runs.checkpoints import CheckpointManager
 from gblend.runs.run_state import RunState
@@ -34,7 +35,7 @@ class RunSaver:
         """Write a checkpoint. Then raise `RunStoppedError` if any worker is asked to stop."""
         self.unsaved_steps = 0
         if self.checkpoints is not None:
-            with run.monitor.timing("checkpoints"):
+            with run.monitor.timing("checkpoints"), phase("saving a checkpoint"):
                 self.checkpoints.write(run.state_dict(), at=str(run.status))
             if self._vote_on_stop():
                 raise RunStoppedError(f"it was stopped and saved: {run.status}")

@@ -22,6 +22,7 @@ from gblend.estimation.weight_estimator import WeightEstimator
 from gblend.methods import SuperEpoch, find_method
 from gblend.networks.model import BlendModel
 from gblend.process.logs import RUN_NOTES
+from gblend.process.phases import phase
 from gblend.runs.divergence import DivergenceCheck
 from gblend.runs.former_members import FormerMembers
 from gblend.runs.head_regression import STATISTICS_BATCHES, fit_heads
@@ -71,15 +72,15 @@ class Trainer(RunState, FormerMembers):
             if stage == "start":
                 self._start()
             elif stage == "weights":
-                with self.monitor.timing("probes"):
+                with self.monitor.timing("probes"), phase("probes"):
                     self.weights = self.decide_weights(self.super_epoch)
                     self.monitor.end_probes()
                 self.save()
             elif stage == "epochs":
-                with self.monitor.timing("steps"), suppress(_DivergedError):
+                with self.monitor.timing("steps"), phase("training"), suppress(_DivergedError):
                     self._train_super_epoch(self.super_epoch)
             else:
-                with self.monitor.timing("steps"):
+                with self.monitor.timing("steps"), phase("refit"):
                     self._refit()
         self.monitor.record()
         self._return_to_kept_epoch()
@@ -144,7 +145,7 @@ class Trainer(RunState, FormerMembers):
             return
         if self.recorder is not None:
             logger.info(f"{self.spec.method} seed {self.spec.seed}: fitting the heads on the frozen encoders")
-        with self.monitor.timing("measuring"):
+        with self.monitor.timing("measuring"), phase("fitting the heads"):
             # A refitted head is stored without its fusion, so it must read the means of the run's own.
             fit_heads(model, self.data, self.config.loss, fits_means=model is self.model)
 
@@ -190,7 +191,7 @@ class Trainer(RunState, FormerMembers):
         is_model = epoch > 0 or self.has_fitted_start
         scores_val = is_model and self.config.patience > 0
         scores_val |= self.guards_start and epoch in (0, self.config.epochs)
-        with self.monitor.timing("measuring"):
+        with self.monitor.timing("measuring"), phase("measurement"):
             record = self.measured.measure(epoch, dict(weights), learning_rate, values, scores_val=scores_val)
         if self.recorder is not None:
             self.recorder.write(record)

@@ -10,8 +10,8 @@ the same command started again, continues where it was interrupted.
 import logging
 import math
 import threading
-from collections.abc import Callable, Mapping, Sequence
-from contextlib import nullcontext
+from collections.abc import Callable, Iterator, Mapping, Sequence
+from contextlib import contextmanager, nullcontext
 from dataclasses import dataclass, field, replace
 
 from gblend.config import ComputeConfig
@@ -126,19 +126,26 @@ def train_in_process(
     An exception propagates with its own type. The progress goes to the log, because a progress bar would draw over a
     debugger's prompt.
     """
+    runs = [(plan, run) for plan in plans for run in plan.unfinished]
+    with this_process(plans, compute) as process:
+        for number, (plan, run) in enumerate(runs, 1):
+            runner = replace(process.runner(plan), step=None, after_epoch=after_epoch)
+            result = runner.run(run.spec, run.directory, run.needed)
+            logger.info(f"[{number}/{len(runs)}] {result_text(result)}")
+
+
+@contextmanager
+def this_process(plans: Sequence[Plan], compute: ComputeConfig) -> Iterator[WorkerProcess]:
+    """Yield this process as the worker of some plans."""
     if any(plan.workers > 1 or plan.config.blend.probes == "spread" for plan in plans):
         raise InputError(
             "in_process cannot train spread probes, or a run that several workers began; leave it out, and also "
             "after_epoch and Ray Tune, which imply it"
         )
     log_engine("train", "this process")
-    process, threads = WorkerProcess.alone(compute, sharers=1), max(1, int(compute.cpus_per_worker))
-    runs = [(plan, run) for plan in plans for run in plan.unfinished]
+    threads = max(1, int(compute.cpus_per_worker))
     with compute_threads(torch_threads=threads, opencv_threads=threads):
-        for number, (plan, run) in enumerate(runs, 1):
-            runner = replace(process.runner(plan), step=None, after_epoch=after_epoch)
-            result = runner.run(run.spec, run.directory, run.needed)
-            logger.info(f"[{number}/{len(runs)}] {result_text(result)}")
+        yield WorkerProcess.alone(compute, sharers=1)
 
 
 def can_train_here(plans: Sequence[Plan], compute: ComputeConfig) -> bool:
@@ -158,6 +165,11 @@ def train_here(
     The log gets a line for every finished, resumed or failed run, and ``report`` the progress of all runs together. If
     runs fail, a ``RuntimeError`` names them when all others are finished.
     """
+    train_on_workers(plans, local_workers(plans, compute), report=report, deadline_s=deadline_s)
+
+
+def local_workers(plans: Sequence[Plan], compute: ComputeConfig) -> list[LocalWorker]:
+    """Return the workers that this machine has room for. They have not started."""
     machine = {**this_machine(), "clips": float(memory_limit(compute.memory_bytes))}
     require_workers([machine], compute)
     count, hint = runs_at_once([machine], compute, plans)
@@ -170,8 +182,7 @@ def train_here(
     for line in filter(None, (idle_gpus([machine], compute), clips_in_memory_text([machine], compute, plans), hint)):
         logger.info(line)
     log_engine("train", "local processes")
-    workers = [LocalWorker(number, sharers=count, compute=compute) for number in range(count)]
-    train_on_workers(plans, workers, report=report, deadline_s=deadline_s)
+    return [LocalWorker(number, sharers=count, compute=compute) for number in range(count)]
 
 
 def train_on_cluster(
@@ -182,7 +193,16 @@ def train_on_cluster(
     report: Report = lambda *_: None,
     deadline_s: float | None = None,
 ) -> None:
-    """Train all unfinished runs on a Ray cluster, as `train_here` does. The plans are on the same data.
+    """Train all unfinished runs on a Ray cluster, as `train_here` does. The plans are on the same data."""
+    with cluster_workers(plans, compute, storage=storage) as (workers, submit_probes):
+        train_on_workers(plans, workers, report=report, submit_probes=submit_probes, deadline_s=deadline_s)
+
+
+@contextmanager
+def cluster_workers(
+    plans: Sequence[Plan], compute: ComputeConfig, *, storage: str
+) -> Iterator[tuple[Sequence[Worker], SubmitProbes | None]]:
+    """Yield workers that have not started, and the function that starts ``spread`` probes if there are any.
 
     Ray Train keeps its own state below ``storage``, a directory shared by the nodes, until the end. If the cluster
     cannot grow, it must have room for the workers, for a second group that trains ``spread`` probes, and for the
@@ -221,8 +241,7 @@ def train_on_cluster(
         if spread
         else nullcontext() as submit_probes,
     ):
-        workers = make_ray_workers(count, compute=compute, listener=listener, storage=storage)
-        train_on_workers(plans, workers, report=report, submit_probes=submit_probes, deadline_s=deadline_s)
+        yield make_ray_workers(count, compute=compute, listener=listener, storage=storage), submit_probes
 
 
 def ray_engine(compute: ComputeConfig) -> str:

@@ -1,5 +1,8 @@
 """Tests that need a CUDA device. They are skipped without one."""
 
+import json
+import subprocess
+import sys
 from pathlib import Path
 
 import pytest
@@ -8,6 +11,7 @@ from torch.utils.data import DataLoader
 
 import gblend as gb
 from gblend.config import BlendConfig, ComputeConfig, OptimConfig
+from gblend.config.settings import to_flags
 from gblend.estimation.custom_network import forward_batch
 from gblend.inference.export.clip_classifier import load_network
 from gblend.methods import RunSpec
@@ -23,7 +27,7 @@ from gblend.runs.step_log import read_steps
 from gblend.schemas.run import RunResult
 from gblend.training.loop import EpochRange, train
 from gblend.training.measure import measure
-from tests.support import gpu_workers
+from tests.support import gpu_workers, tone_videos
 from tests.support.custom_loop import HELDOUT, TRAINING, net
 from tests.support.feature_tables import noisy_vectors, write_features
 from tests.support.interrupted_runs import stop_before
@@ -232,6 +236,23 @@ def test_two_workers_with_synchronized_batch_norm_agree_with_one(tmp_path):
         # TF32 keeps 10 bits of each factor, and bf16 7.
         tolerance = 4 * 2.0 ** (-7 if "bf16" in case else -10)
         torch.testing.assert_close({case: of_two[case]}, {case: state}, rtol=tolerance, atol=tolerance / 10)
+
+
+@pytest.mark.slow
+@pytest.mark.skipif(torch.cuda.device_count() < 2, reason="needs two CUDA devices")
+def test_a_dry_run_on_two_gpus_goes_through_ray_train(tmp_path):
+    """It has not run on real GPUs. The dry run itself checks the losses, and compares the workers' parameters."""
+    clips = gb.Manifest.from_folder(tone_videos.write_videos(tmp_path / "videos"))
+    data = gb.preprocess(clips, out=tmp_path / "data", modalities=["rgb", "logmel"], rgb=tone_videos.RGB)
+    methods = ["naive", "equal", "offline", "online"]
+    flags = to_flags(tone_videos.SETTINGS | {"blend.refit_epochs": 1, "missing": "zero", "methods": methods, "gpus": 2})
+    command = f"-m gblend compare small-cpu --data {data.path} --out {tmp_path}/out --parallel-runs 1 --dry-run --json"
+    ended = subprocess.run([sys.executable, *command.split(), *flags], capture_output=True, text=True, check=False)
+    assert ended.returncode == 0, ended.stderr
+    assert "Ray Train with 2 workers" in ended.stderr
+    estimate = json.loads(ended.stdout)
+    assert (estimate["gpus"], len(estimate["methods"])) == (2, 6)
+    assert all(0 < row["gpu_memory_bytes"] < row["gpu_capacity_bytes"] for row in estimate["methods"])
 
 
 def test_a_run_is_fine_tuned_with_mixup_and_weighted_encoder_rates(tmp_path):

@@ -97,8 +97,11 @@ def test_the_kinetics_guide_leads_from_the_download_to_predictions_of_a_searched
     store, root = fsspec.filesystem("s3", use_listings_cache=False), f"s3://{s3_bucket}/k400"
     write_download(tmp_path)
     store.put(f"{tmp_path}/", root, recursive=True)
-    commands = guide_commands("kinetics", root)
-    assert " ".join(each[0] for each in commands) == "manifest preprocess inspect compare evaluate tune train predict"
+    commands = guide_commands("kinetics", root, with_dry_runs=True)
+    assert (
+        " ".join(each[0] for each in commands)
+        == "manifest preprocess inspect compare compare evaluate tune train predict"
+    )
     for command in (with_flags(each, FLAGS.get(each[0], "")) for each in commands):
         # The guide does not submit the first two, and test_demo_ray.py submits the others.
         if command[0] in ("manifest", "inspect", "preprocess", "train", "predict"):

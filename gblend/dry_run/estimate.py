@@ -1,0 +1,86 @@
+"""The result of a dry run."""
+
+from dataclasses import dataclass
+from typing import Any
+
+from gblend.process.durations import bytes_text, duration_text
+from gblend.results.text_format import aligned
+from gblend.storage.documents import to_json
+
+
+@dataclass(frozen=True, kw_only=True, slots=True)
+class MethodEstimate:
+    """The projected cost of the unfinished runs of one method. Without training steps, their figures are None."""
+
+    method: str
+    runs: int
+    """Number of these runs."""
+    seconds: float
+    """Their time together."""
+    windows_per_s: float | None
+    """Speed of the training steps, on all workers of a run together."""
+    waiting_fraction: float | None
+    """Part of these steps in which the slowest worker waited for data."""
+    gpu_memory_bytes: int | None
+    """Peak of the memory that PyTorch has allocated on a GPU, also for probes. None on CPUs."""
+    gpu_capacity_bytes: int | None
+    """Memory of the first worker's GPU."""
+
+    def cells(self) -> dict[str, str]:
+        """Return a row of the table, by the titles of its columns."""
+        memory = ""
+        if self.gpu_memory_bytes is not None and self.gpu_capacity_bytes:
+            memory = f"{self.gpu_memory_bytes / 1e9:.1f} of {self.gpu_capacity_bytes / 1e9:.0f} GB"
+        return {
+            "method": self.method,
+            "runs": str(self.runs),
+            "windows/s": "" if self.windows_per_s is None else f"{self.windows_per_s:.1f}",
+            "waits for data": "" if self.waiting_fraction is None else f"{100 * self.waiting_fraction:.0f} %",
+            "GPU memory": memory,
+            "time": duration_text(self.seconds),
+        }
+
+
+@dataclass(frozen=True, kw_only=True, slots=True)
+class TrainingEstimate:
+    """The projected cost of `fit` or `compare`, from ``dry_run=True``. Printed, it is a table."""
+
+    methods: tuple[MethodEstimate, ...] = ()
+    """The methods with unfinished runs."""
+    finished_runs: int = 0
+    """Runs that cost nothing more."""
+    seconds: float = 0.0
+    """Time until the last run ends, with start-up and compilation, and without the report."""
+    is_upper_bound: bool = False
+    """Whether early stopping may end runs sooner."""
+    workers: int = 0
+    """Training processes of all runs that train at the same time."""
+    gpus: float = 0.0
+    """Their GPUs."""
+    checkpoint_bytes: int = 0
+    """Storage for the trained models, and for the checkpoints of the runs under way."""
+    notes: tuple[str, ...] = ()
+    """What was measured, and which flags lift a limit."""
+
+    @property
+    def gpu_hours(self) -> float:
+        """Hours of all these GPUs, also while one waits for another run."""
+        return self.gpus * self.seconds / 3600
+
+    def to_json(self) -> dict[str, Any]:
+        """Return JSON values."""
+        return {**to_json(self), "gpu_hours": self.gpu_hours}
+
+    def __str__(self) -> str:
+        if not self.methods:
+            return "Every run is finished, so nothing would be trained."
+        rows = [method.cells() for method in self.methods]
+        titles = [title for title in rows[0] if any(row[title] for row in rows)]
+        table = aligned(titles, [[row[title] for title in titles] for row in rows])
+        time = f"{'at most ' if self.is_upper_bound else ''}{duration_text(self.seconds)}"
+        hardware = f"{self.workers} worker{'s' if self.workers > 1 else ''}"
+        if self.gpus:
+            hardware = f"{self.gpus:g} GPU{'s' if self.gpus > 1 else ''}, or {self.gpu_hours:.1f} GPU hours"
+        total = f"In all: {time} on {hardware}, and {bytes_text(self.checkpoint_bytes)} of checkpoints."
+        finished = f" Finished runs: {self.finished_runs}." if self.finished_runs else ""
+        return "\n".join([table, total + finished, *self.notes])

@@ -1,0 +1,199 @@
+"""Hands one short run of each method to the workers of a job, and adds up their projections.
+
+The runs write to a directory beside ``out``, which tests the same storage. It is deleted at the end, or after a kill by
+the next dry run.
+"""
+
+import time
+import uuid
+from collections.abc import Iterator, Sequence
+from contextlib import contextmanager
+from dataclasses import dataclass, field, replace
+
+from gblend.config import ComputeConfig
+from gblend.dry_run.estimate import TrainingEstimate
+from gblend.dry_run.projection import job_s
+from gblend.dry_run.task import DryRunTask, ProjectedRun
+from gblend.errors import InputError, JobError
+from gblend.methods import find_method
+from gblend.methods.own_settings import with_own_settings
+from gblend.process.durations import Report, bytes_text
+from gblend.process.progress import progress
+from gblend.process.system import require_unix
+from gblend.runs.plan import Plan, PlannedRun
+from gblend.schemas.run import HISTORY_FILE
+from gblend.storage.documents import read_lines
+from gblend.storage.outputs import claim_output
+from gblend.storage.own_files import delete_own
+from gblend.workers.restarts import TaskError
+from gblend.workers.run_queue import RunQueue, at_work
+from gblend.workers.session import connect
+from gblend.workers.train_runs import can_train_here, cluster_workers, local_workers, log_notes, this_process
+from gblend.workers.worker import Worker
+
+KEPT_CHECKPOINTS = 3
+"""A run keeps two checkpoints while it writes the next."""
+
+DATA_LIMIT = 0.2
+"""From this fraction of waiting on, data is the limit."""
+
+MEMORY_LIMIT = 0.9
+
+READING_NOTES = {
+    "memory": "Measured with the clips in memory, as after the first epoch.",
+    "disk": "Measured with new clips in every step, because the dataset does not fit into memory.",
+    "copies": "Measured with a filled cache. Each node first copies {size}, which is not counted.",
+    "ranges": "Measured with every window read from the store, because {size} do not fit into the cache.",
+}
+
+
+def dry_run_plans(plans: Sequence[Plan], compute: ComputeConfig, *, out: str, started_s: float) -> TrainingEstimate:
+    """Project the unfinished runs of a job that began at ``started_s``, on the monotonic clock."""
+    pending = [plan for plan in plans if plan.pending]
+    finished = sum(len(plan.runs) - plan.pending for plan in plans)
+    if not pending:
+        return TrainingEstimate(finished_runs=finished)
+    require_unix("training with gblend's workers")
+    log_notes(pending)
+    with _scratch_beside(out) as scratch:
+        job = _DryRun(tasks=_tasks(plans, scratch))
+        try:
+            job.train(pending, compute, scratch)
+        except RuntimeError as error:
+            raise JobError(f"the dry run failed: {error}") from error
+        estimate = _add_up(job, pending, compute, elapsed_s=time.monotonic() - started_s)
+    return replace(estimate, finished_runs=finished)
+
+
+@contextmanager
+def _scratch_beside(out: str) -> Iterator[str]:
+    if "/" not in out.rstrip("/").rpartition("://")[2]:
+        raise InputError(f"a dry run writes beside --out, and {out} has nothing above it; use a directory in it")
+    directory = f"{out.rstrip('/')}.dry-run"
+    own_names = "runs-[0-9a-f]{32}"
+    with claim_output(directory):
+        try:
+            yield f"{directory}/runs-{uuid.uuid4().hex}"
+        finally:
+            delete_own(directory, own_names)
+    delete_own(directory, own_names)  # Only now is it empty.
+
+
+def _tasks(plans: Sequence[Plan], scratch: str) -> list[DryRunTask]:
+    """Take the first run of each unfinished method. Those that it builds on must have the same sample of clips."""
+    runs = {run.directory: (plan, run) for plan in plans for run in plan.runs}
+    first: dict[str, str] = {}
+    for directory, (_, run) in runs.items():
+        first.setdefault(run.spec.method, directory)
+    chosen = {first[run.spec.method] for plan in plans for run in plan.unfinished}
+    for directory, (_, run) in reversed(runs.items()):
+        if directory in chosen:
+            chosen.update(run.needed.values())
+    moved = {directory: f"{scratch}/{run.spec.name}" for directory, (_, run) in runs.items() if directory in chosen}
+    tasks = []
+    for directory, temporary in moved.items():
+        plan, run = runs[directory]
+        needed = {branch: moved[other] for branch, other in run.needed.items()}
+        tasks.append(DryRunTask(plan=plan, run=replace(run, directory=temporary, needed=needed)))
+    return tasks
+
+
+@dataclass(kw_only=True)
+class _DryRun:
+    """The tasks, and their results by method."""
+
+    tasks: list[DryRunTask]
+    results: dict[str, ProjectedRun] = field(default_factory=dict)
+    parallel_runs: int = 1
+
+    def train(self, plans: Sequence[Plan], compute: ComputeConfig, scratch: str) -> None:
+        if compute.in_process:
+            with this_process(plans, compute) as process:
+                self.results = {task.title: task.work(process) for task in self.tasks}
+            return
+        with progress("dry run", "methods", total=len(self.tasks)) as bar:
+            if can_train_here(plans, compute):
+                self._train_on(local_workers(plans, compute), bar.report)
+            else:
+                with connect(), cluster_workers(plans, compute, storage=scratch) as (workers, _):
+                    self._train_on(workers, bar.report)
+
+    def _train_on(self, workers: Sequence[Worker], report: Report) -> None:
+        self.parallel_runs = len(workers)
+        queue = RunQueue(self.tasks)
+        phases: dict[int, str] = {}
+        failures: list[str] = []
+
+        def show(index: int, _: float, phase: str) -> None:
+            phases[index] = phase
+            report(len(self.results) / len(self.tasks), phase)
+
+        def finish(index: int, result: ProjectedRun) -> None:
+            self.results[self.tasks[index].title] = result
+
+        def fail(index: int, reason: TaskError) -> None:
+            title = self.tasks[index].title
+            # A process that was killed could not name its phase.
+            failures.append(f"{phases.get(index, title) if reason.kind == 'lost' else title}: {reason}")
+
+        with at_work(workers[: len(self.tasks)], queue, finish=finish, fail=fail, report=show):
+            queue.wait()
+        if failures:
+            raise RuntimeError(failures[0]) from queue.first_error
+
+
+def _add_up(job: _DryRun, plans: Sequence[Plan], compute: ComputeConfig, *, elapsed_s: float) -> TrainingEstimate:
+    runs = {run.directory: (plan, run) for plan in plans for run in plan.unfinished}
+    seconds: dict[str, float] = {}
+    by_method: dict[str, list[float]] = {}
+    for directory, (plan, run) in runs.items():
+        result = job.results[run.spec.method]
+        of_method = by_method.setdefault(run.spec.method, [])
+        seconds[directory] = result.estimate.seconds * _fraction_left(plan, run) + (
+            0.0 if of_method else result.warm_up_s
+        )
+        of_method.append(seconds[directory])
+    needs = {run.directory: run.needed.values() for run in (*(run for _, run in runs.values()), *job.tasks)}
+    tried = {task.directory: job.results[task.title].short_run_s for task in job.tasks}
+    start_up_s = max(0.0, elapsed_s - job_s(tried, needs, workers=job.parallel_runs))
+    results = [job.results[method] for method in by_method]
+    model_bytes = sum(job.results[run.spec.method].model_bytes for _, run in runs.values())
+    workers = job.parallel_runs * max(plan.workers for plan in plans)
+    return TrainingEstimate(
+        methods=tuple(
+            replace(job.results[name].estimate, runs=len(own), seconds=sum(own)) for name, own in by_method.items()
+        ),
+        seconds=start_up_s + job_s(seconds, needs, workers=job.parallel_runs),
+        is_upper_bound=any(with_own_settings(run.spec.method, plan.config).patience for plan, run in runs.values()),
+        workers=workers,
+        gpus=workers * compute.gpus_per_worker,
+        checkpoint_bytes=model_bytes
+        + job.parallel_runs * KEPT_CHECKPOINTS * max(each.checkpoint_bytes for each in results),
+        notes=tuple(_notes(results, plans[0], compute)),
+    )
+
+
+def _fraction_left(plan: Plan, run: PlannedRun) -> float:
+    """A stopped run has a line of history for its start, and one for each finished epoch."""
+    if run.trained_by is None or run.is_tried_again:
+        return 1.0
+    epochs = find_method(run.spec.method).configure(with_own_settings(run.spec.method, plan.config)).epochs
+    return 1.0 - max(0, len(read_lines(f"{run.directory}/{HISTORY_FILE}")) - 1) / (epochs + 1)
+
+
+def _notes(results: Sequence[ProjectedRun], plan: Plan, compute: ComputeConfig) -> Iterator[str]:
+    yield READING_NOTES[results[0].reading].format(size=bytes_text(results[0].remote_bytes))
+    rows = [result.estimate for result in results]
+    if waiting := [row.method for row in rows if (row.waiting_fraction or 0.0) >= DATA_LIMIT]:
+        remedy = "raise --loader-processes and --cpus-per-worker, or use --ingest ray"
+        if compute.ingest == "ray":
+            remedy = "add nodes with free CPUs for --ingest ray"
+        if results[0].reading == "ranges":
+            remedy += "; or raise --cache-gib until the dataset fits"
+        yield f"Data is the limit of {', '.join(waiting)}: {remedy}."
+    if full := [
+        row.method for row in rows if (row.gpu_memory_bytes or 0) > MEMORY_LIMIT * (row.gpu_capacity_bytes or 0)
+    ]:
+        yield f"GPU memory is nearly full with {', '.join(full)}: raise --micro-batches."
+    if plan.config.blend.probes == "spread":
+        yield "The probes were tried on the run's own workers. The time assumes further workers for all of them."

@@ -1,0 +1,102 @@
+"""The clips of a dry run. They go through the loader of the whole dataset, which has chosen caches by the real size."""
+
+import math
+from collections.abc import Iterator, Sequence
+from dataclasses import replace
+from functools import partial
+from typing import Literal, cast
+
+import numpy as np
+import psutil
+import torch
+
+from gblend.data.batches import Batch
+from gblend.data.run_data import RunData
+from gblend.data.stored_clip_dataset import BatchIndex, StoredClipDataset, WindowDataset
+from gblend.networks import distributed
+from gblend.schemas import feature_file
+from gblend.training.forward_pass import MEASURE_BATCH
+
+MIN_TIMED_STEPS = 10
+
+Reading = Literal["memory", "disk", "copies", "ranges"]
+"""Where the real job gets its clips after the first epoch."""
+
+
+def count_steps(loaders: int) -> int:
+    """Return the steps of an epoch. The first is not timed, and loaders deliver the others in whole rounds.
+
+    >>> [count_steps(loaders) for loaders in (0, 3, 8)]
+    [11, 13, 25]
+    """
+    loaders = max(1, loaders)
+    return 1 + loaders * max(3, math.ceil(MIN_TIMED_STEPS / loaders))
+
+
+def reading_of(data: RunData) -> Reading:
+    """Tell how the real job reads. The page cache is taken to hold a dataset of half the node's memory."""
+    clips = cast(StoredClipDataset, data.train)
+    files = clips.reader.files
+    if not clips.modalities_read:
+        return "memory"
+    if not files.is_local:
+        return "ranges" if files.by_ranges else "copies"
+    shards = clips.index.shards.counts()
+    size_bytes = sum(files.stored(shard, feature_file(name)).size for shard in shards for name in clips.modalities_read)
+    return "memory" if size_bytes < psutil.virtual_memory().total / 2 else "disk"
+
+
+def sample_data(data: RunData, *, steps: int, batch_size: int, reading: Reading) -> RunData:
+    """Return the data with at most ``steps`` batches in each set. All workers and methods get the same clips."""
+    measured = steps * MEASURE_BATCH * distributed.world_size()
+    positions = _choose(data.train, steps * batch_size, reading)
+    train = _take(data.train, positions, reading)
+    heldout = _take(data.heldout, _choose(data.heldout, measured, reading), reading)
+    train_slice = list(range(min(len(train), len(heldout))))
+    return replace(
+        data,
+        train=train,
+        train_slice=train_slice,
+        probe_part=None,
+        heldout=heldout,
+        heldout_ids=tuple(heldout.index.clip_ids),
+        groups={"heldout": tuple(heldout.index.groups), "train": [train.index.groups[at] for at in train_slice]},
+        splits={name: _take(clips, _choose(clips, measured, reading), reading) for name, clips in data.splits.items()},
+        sampling_weights=None if data.sampling_weights is None else data.sampling_weights[positions],
+    )
+
+
+def _choose(clips: WindowDataset, count: int, reading: Reading) -> np.ndarray:
+    """Return random positions. Every modality and task is among the first, so that a rare one is tried too."""
+    index = cast(StoredClipDataset, clips).index
+    rng = np.random.default_rng(0)
+    order = rng.permutation(len(index))
+    if reading == "copies":  # A clip of every shard would download the whole dataset.
+        shards = index.shards.codes()
+        order = order[np.argsort(rng.permutation(shards.max() + 1)[shards[order]], kind="stable")]
+    labelled = [labels.is_valid().to_numpy(zero_copy_only=False) for labels in index.labels.values()]
+    first = np.unique(np.concatenate([order[mask[order]][:2] for mask in (*index.present.values(), *labelled)]))
+    return np.concatenate([first, order[~np.isin(order, first)]])[:count]
+
+
+def _take(clips: WindowDataset, positions: np.ndarray, reading: Reading) -> StoredClipDataset:
+    whole = cast(StoredClipDataset, clips)
+    sample = whole.with_index(whole.index.take(positions))
+    sample.feed = partial(_load_from_whole, whole, positions, reading)
+    return sample
+
+
+def _load_from_whole(
+    whole: StoredClipDataset,
+    positions: np.ndarray,
+    reading: Reading,
+    modalities: tuple[str, ...],
+    indices: Sequence[BatchIndex],
+) -> Iterator[Batch]:
+    assert whole.feed is not None, "workers open their clips with a loader"
+    is_training = any(entropy is not None for _, entropy in indices)
+    if reading == "disk" and is_training:  # The page cache would have the clips of an earlier pass, or dry run.
+        positions = np.random.default_rng().choice(len(whole), len(positions), replace=False)
+    requests = [(positions[list(batch)].tolist(), entropy) for batch, entropy in indices]
+    for at, batch in enumerate(whole.feed(modalities, requests)):
+        yield replace(batch, position=torch.tensor(indices[at][0]))

@@ -1,0 +1,143 @@
+"""The `Runner` with two epochs: the first warms up, and the second is timed. It scores the run from its checkpoint."""
+
+import gc
+import math
+from collections.abc import Callable, Mapping
+from dataclasses import dataclass, field
+from functools import partial
+from typing import Any
+
+import torch
+
+from gblend.config import TrainConfig
+from gblend.config.settings import Settings
+from gblend.data.batches import passes_per_epoch, steps_per_epoch
+from gblend.errors import JobError
+from gblend.methods import RunSpec
+from gblend.networks import distributed
+from gblend.process.phases import phase
+from gblend.runs.checkpoints import CheckpointManager
+from gblend.runs.runner import Runner
+from gblend.runs.step_monitor import StepMonitor
+from gblend.runs.tracking.loggers import RunLog
+from gblend.runs.trainer import Trainer
+from gblend.schemas.steps import StepRecord, StepStage
+from gblend.training.step_trace import seconds_between
+from gblend.training.train_state import TrainState
+
+EPOCHS = 2
+
+MAX_REPEATED_STEPS = 50
+"""Limit of ``min_epoch_steps``."""
+
+SAME_PARAMETERS = 1e-5
+"""Largest difference between workers, relative to a tensor's largest value. Processors may round differently."""
+
+
+def epoch_steps(clips: int, config: TrainConfig) -> int:
+    """Return the steps of an epoch."""
+    return steps_per_epoch(clips, config.batch_size) * passes_per_epoch(clips, config)
+
+
+def shorten(config: TrainConfig, *, clips: int, sampled_clips: int) -> TrainConfig:
+    """Return the settings with each phase twice. The warm-up keeps its steps, because a faster one could diverge."""
+    short = config.with_settings(
+        {
+            "epochs": EPOCHS,
+            "later": (),
+            "min_epoch_steps": min(config.min_epoch_steps, MAX_REPEATED_STEPS),
+            "blend.first_epochs": 1,
+            "blend.next_epochs": 1,
+            "blend.refit_epochs": min(config.blend.refit_epochs, 1),
+            "blend.probes": "shared" if config.blend.probes == "shared" else "sequential",
+        }
+    )
+    warmup_steps = config.optim.warmup_epochs * epoch_steps(clips, config)
+    return short.with_settings({"optim.warmup_epochs": warmup_steps / epoch_steps(sampled_clips, short)})
+
+
+@dataclass(kw_only=True)
+class StepTimer(StepMonitor):
+    """Records the first step of an epoch apart from the others, because it waits for the loader and the compiler."""
+
+    steady: dict[StepStage, dict[tuple[str, ...], StepRecord]] = field(default_factory=dict)
+    """The last record of each stage, by the branches that train together."""
+    total_s: dict[StepStage, float] = field(default_factory=dict)
+    clips: dict[StepStage, int] = field(default_factory=dict)
+    """The time and the clips of all steps of each stage."""
+
+    def count_step(self, state: TrainState, stage: StepStage) -> None:
+        """Count a step, and raise `JobError` for a loss that is not finite."""
+        super().count_step(state, stage)
+        step = self._traces[-1]
+        if state.step > 1 and not step.epoch.is_integer():
+            return
+        self.total_s[stage] = self.total_s.get(stage, 0.0) + seconds_between(self._traces[0].marks[0], step.marks[-1])
+        self.clips[stage] = self.clips.get(stage, 0) + sum(trace.clips for trace in self._traces)
+        record = self.record()
+        assert record is not None
+        require_finite(record.loss)
+        branches = tuple(name for learner in state.learners for name in learner.model.branches)
+        self.steady.setdefault(stage, {})[branches] = record
+
+
+@dataclass(kw_only=True)
+class ShortRunner(Runner):
+    """Trains a run on a sample of ``clips`` training clips. Its files have the settings of the real run."""
+
+    clips: int
+    timer: StepTimer
+    checkpoint_bytes: list[int] = field(default_factory=list)
+    """Gets the size of each checkpoint, on worker 0."""
+
+    def _prepare_trainer(self, spec: RunSpec, settings: Settings, needed: Mapping[str, str]) -> Callable[..., Trainer]:
+        return partial(self._make_trainer, super()._prepare_trainer(spec, settings, needed))
+
+    def _make_trainer(self, make: Callable[..., Trainer], **options: Any) -> Trainer:
+        trainer = make(**options)
+        trainer.config = shorten(trainer.config, clips=self.clips, sampled_clips=len(self.data.train))
+        trainer.estimator.config = trainer.config
+        trainer.monitor = self.timer
+        trainer.after_epoch = _check_epoch
+        return trainer
+
+    def _train(
+        self,
+        spec: RunSpec,
+        directory: str,
+        settings: Settings,
+        needed: Mapping[str, str],
+        saved: CheckpointManager,
+        log: RunLog,
+    ) -> Trainer:
+        super()._train(spec, directory, settings, needed, saved, log)
+        self.checkpoint_bytes += saved.written_bytes
+        with phase("loading a checkpoint"):
+            gc.collect()  # A GPU may have no room for two models.
+            if saved.newest() is None:
+                raise JobError(f"the workers cannot read what they saved in {saved.directory}; use shared storage")
+            return super()._train(spec, directory, settings, needed, saved, log)
+
+
+def require_finite(losses: Mapping[str, float]) -> None:
+    """Raise `JobError` unless the losses of all heads are finite."""
+    for head, loss in losses.items():
+        if not math.isfinite(loss):
+            raise JobError(f"the loss of {head} is {loss}; lower --optim.learning-rate, or check your custom code")
+
+
+@torch.no_grad()
+def _check_epoch(trainer: Trainer) -> None:
+    with phase("checks"):
+        for scores in (trainer.history[-1].train, trainer.history[-1].heldout):
+            require_finite({f"{head} in eval mode": each.loss_nats for head, each in scores.items() if each.count})
+        for name, parameter in trainer.model.named_parameters():
+            if distributed.world_size() == 1 or not parameter.numel():
+                continue
+            first = distributed.all_reduce_sum(parameter.contiguous() * (distributed.rank() == 0))
+            is_same = bool((parameter - first).abs().max() <= SAME_PARAMETERS * first.abs().max())
+            if (rank := distributed.first_rank_without(is_same, device=parameter.device)) is not None:
+                raise JobError(
+                    f"workers 0 and {rank} have different values of {name}; custom code must change parameters and "
+                    "gradients alike on all workers"
+                )

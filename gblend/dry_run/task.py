@@ -1,0 +1,136 @@
+"""A worker's task in a dry run: train a short run, and project the real one."""
+
+import logging
+import sys
+import time
+from dataclasses import dataclass, replace
+from functools import partial
+from typing import cast
+
+import torch
+
+from gblend.data.stored_clip_dataset import StoredClipDataset
+from gblend.dry_run.estimate import MethodEstimate
+from gblend.dry_run.projection import Projection
+from gblend.dry_run.sample import Reading, count_steps, reading_of, sample_data
+from gblend.dry_run.short_run import ShortRunner, StepTimer
+from gblend.errors import JobError
+from gblend.methods import find_method
+from gblend.methods.own_settings import with_own_settings
+from gblend.networks import distributed
+from gblend.process.logs import RUN_NOTES, muted
+from gblend.process.phases import PhaseLog, PhasePath
+from gblend.schemas.run import CHECKPOINT_FILE
+from gblend.storage.files import Store, delete
+from gblend.workers.worker import TrainRun, WorkerProcess, error_text
+
+
+@dataclass(frozen=True, kw_only=True, slots=True)
+class ProjectedRun:
+    """The result of the task."""
+
+    estimate: MethodEstimate
+    """Of one whole run."""
+    warm_up_s: float
+    short_run_s: float
+    model_bytes: int
+    checkpoint_bytes: int
+    reading: Reading
+    remote_bytes: int
+
+
+@dataclass(frozen=True, kw_only=True, slots=True)
+class DryRunTask(TrainRun):
+    """The directories of its ``run`` are temporary."""
+
+    @property
+    def title(self) -> str:
+        """Name in messages."""
+        return self.run.spec.method
+
+    def work(self, process: WorkerProcess) -> ProjectedRun:  # pyright: ignore[reportIncompatibleMethodOverride]
+        """Train and project. An error names its phase."""
+        phases = PhaseLog(clock=partial(_device_time_s, process.device), announce=partial(self._announce, process))
+        try:
+            # The lines of a run are about scores and loss weights, which mean nothing here.
+            with (
+                phases.recording(),
+                muted(RUN_NOTES),
+                muted("gblend.runs.progress"),
+                muted("gblend.runs.runner", below=logging.WARNING),
+            ):
+                return self._project(process, phases)
+        except Exception as error:
+            failure = JobError(f"in {_phase_text(phases.path)}: {error_text(error)}")
+            raise failure.with_traceback(error.__traceback__) from error
+
+    def _announce(self, process: WorkerProcess, path: PhasePath) -> None:
+        if path:
+            process.report(0.0, f"{self.title}: {_phase_text(path)}")
+
+    def _project(self, process: WorkerProcess, phases: PhaseLog) -> ProjectedRun:
+        real = process.runner(self.plan)
+        method = find_method(self.run.spec.method)
+        config = method.configure(with_own_settings(self.run.spec.method, real.config))
+        reading = reading_of(real.data)
+        steps = count_steps(process.compute.loader_processes)
+        runner = ShortRunner(
+            data=sample_data(real.data, steps=steps, batch_size=config.batch_size, reading=reading),
+            config=real.config,
+            data_path=real.data_path,
+            device=real.device,
+            compute=replace(real.compute, log=(), checkpoint_every=0),
+            settings_version=real.settings_version,
+            clips=len(real.data.train),
+            timer=StepTimer(every=sys.maxsize, micro_batches=config.micro_batches),
+        )
+        if distributed.rank() == 0:
+            delete(self.directory)  # After the loss of a worker, all phases must be timed again.
+        distributed.barrier()
+        started_s = phases.clock()
+        runner.run(self.run.spec, self.directory, self.needed)
+        projection = Projection(
+            seconds=dict(phases.seconds),
+            total_s=phases.clock() - started_s,
+            timer=runner.timer,
+            method=method,
+            config=config,
+            data=real.data,
+            sample=runner.data,
+            checkpoint_every=real.compute.checkpoint_every,
+        )
+        return ProjectedRun(
+            estimate=self._estimate(projection, real.device),
+            warm_up_s=projection.warm_up_s(),
+            short_run_s=projection.total_s,
+            model_bytes=Store(self.directory).size(CHECKPOINT_FILE) or 0,
+            checkpoint_bytes=max(runner.checkpoint_bytes, default=0),
+            reading=reading,
+            remote_bytes=cast(StoredClipDataset, real.data.train).reader.files.total_bytes,
+        )
+
+    def _estimate(self, projection: Projection, device: torch.device) -> MethodEstimate:
+        steady = projection.timer.steady
+        steps = next(iter(steady.get("epochs", {}).values()), None)
+        peaks = [record.gpu_memory_bytes or 0 for of_stage in steady.values() for record in of_stage.values()]
+        has_gpu = device.type == "cuda" and steps is not None
+        return MethodEstimate(
+            method=self.run.spec.method,
+            runs=1,
+            seconds=projection.run_s(),
+            windows_per_s=None if steps is None else steps.clips_per_s,
+            waiting_fraction=None if steps is None else steps.waiting_fraction,
+            gpu_memory_bytes=max(peaks) if has_gpu else None,
+            gpu_capacity_bytes=torch.cuda.get_device_properties(device).total_memory if has_gpu else None,
+        )
+
+
+def _device_time_s(device: torch.device) -> float:
+    """Wait for a GPU, so that its work and its errors count for the phase that has queued them."""
+    if device.type == "cuda":
+        torch.cuda.synchronize(device)
+    return time.perf_counter()
+
+
+def _phase_text(path: PhasePath) -> str:
+    return " during ".join(reversed(path)) or "the setup"

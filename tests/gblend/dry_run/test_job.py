@@ -1,0 +1,125 @@
+"""A dry run goes through every phase of every method, and leaves the job's directory as it is."""
+
+import json
+import subprocess
+import sys
+import time
+from functools import partial
+
+import numpy as np
+import pytest
+from torch.optim.optimizer import register_optimizer_step_post_hook
+
+import gblend as gb
+from gblend.jobs.cli import main
+from gblend.methods.names import BUILT_IN
+from tests.support.interrupted_runs import SAVED, stop_before
+from tests.support.trained_runs import assert_same_parameters
+
+HERE = gb.ComputeConfig(in_process=True)
+CONFIG = gb.recipes.features().with_settings(
+    {"epochs": 5, "min_epoch_steps": 0, "batch_size": 16, "model.tensor_width": 8, "blend.refit_epochs": 2}
+)
+FAULTY = "tests.support.faulty_modules"
+
+
+def write_data(out, clips):
+    rng = np.random.default_rng(0)
+    labels = np.arange(clips) % 3
+    return gb.Dataset.from_arrays({name: rng.normal(4 * np.eye(3)[labels]) for name in "ab"}, labels, out=out).path
+
+
+@pytest.fixture(scope="module")
+def data(tmp_path_factory):
+    return write_data(tmp_path_factory.mktemp("dry") / "data", 300)
+
+
+def contents(directory):
+    return {path: path.is_file() and path.read_bytes() for path in directory.rglob("*")}
+
+
+@pytest.mark.slow
+def test_every_built_in_method_is_projected_without_a_score_or_a_file(data, tmp_path, lines):
+    config = CONFIG.with_settings({"blend.fixed_weights": (0.2, 0.3, 0.5)})
+    estimate = gb.compare(data, config, methods=[*BUILT_IN], out=tmp_path / "out", compute=HERE, dry_run=True)
+    assert {row.method: row.runs for row in estimate.methods} == dict.fromkeys([*BUILT_IN, "uni:a", "uni:b"], 3)
+    assert estimate.seconds >= sum(row.seconds for row in estimate.methods) - 1e-6 > 0
+    assert "accuracy" not in " ".join([*lines, str(estimate)])
+    assert contents(tmp_path) == {}
+
+
+@pytest.mark.parametrize("clips", [300, 3000])
+def test_the_steps_depend_neither_on_the_clips_nor_on_the_epochs(clips, tmp_path):
+    steps = []
+    data = write_data(tmp_path / "data", clips)
+    with register_optimizer_step_post_hook(lambda *_: steps.append(1)):
+        gb.fit(data, CONFIG, method=f"online(epochs={clips})", out=tmp_path / "run", compute=HERE, dry_run=True)
+    assert len(steps) == 11 * (2 * 3 + 2 + 1)  # Twice three probes, two epochs, and the refit.
+
+
+@pytest.mark.slow
+def test_begun_work_counts_as_done_and_ends_with_the_same_bits(data, tmp_path):
+    compare = partial(gb.compare, data, CONFIG, methods=["offline"], seeds=[0], compute=HERE)
+    compare(out=tmp_path / "plain")
+    compare(out=tmp_path / "out", methods=["uni:a", "uni:b", "naive"])
+    stop_before(lambda: compare(out=tmp_path / "out"), SAVED, times=3)
+    (tmp_path / "out/runs/naive-s0/state/000001").mkdir(parents=True)  # A real job would delete it.
+    before = contents(tmp_path)
+    estimate = compare(out=tmp_path / "out", dry_run=True)
+    assert ([row.method for row in estimate.methods], estimate.finished_runs) == (["offline"], 4)
+    assert contents(tmp_path) == before
+    compare(out=tmp_path / "out")
+    assert_same_parameters(tmp_path / "out/runs/offline-s0", tmp_path / "plain/runs/offline-s0")
+    assert compare(out=tmp_path / "out", dry_run=True).seconds == 0
+
+
+@pytest.mark.parametrize(
+    ("encoder", "method", "error"),
+    [
+        ("FailsInEvalMode", "naive", "in measurement: KeyError: 'no cache'"),
+        ("NanInEvalMode", "naive", "the loss of fused in eval mode is nan"),
+        ("NanInTraining", "naive", "in training: the loss of fused is nan"),
+        ("NanInTraining", "online", "in probes: the loss of a is nan"),
+    ],
+)
+def test_a_failure_names_its_phase(data, tmp_path, encoder, method, error):
+    config = CONFIG.with_settings({"model.encoders.other": {"a": f"{FAULTY}:{encoder}"}})
+    with pytest.raises(gb.JobError, match=error):
+        gb.fit(data, config, method=method, out=tmp_path / "run", compute=HERE, dry_run=True)
+    assert contents(tmp_path) == {}
+
+
+@pytest.mark.slow
+def test_so_does_a_worker_that_is_killed(data, tmp_path):
+    config = CONFIG.with_settings({"model.encoders.other": {"a": f"{FAULTY}:KilledInEvalMode"}})
+    with pytest.raises(gb.JobError, match="equal: measurement"):
+        gb.fit(data, config, out=tmp_path / "run", compute=gb.ComputeConfig(restarts=0), dry_run=True)
+
+
+@pytest.mark.slow
+def test_the_command_removes_what_a_killed_one_left_and_prints_json(data, tmp_path, capsys, monkeypatch):
+    monkeypatch.setenv("MLFLOW_TRACKING_URI", f"sqlite:///{tmp_path}/mlflow.db")
+    command = f"train features --data {data} --out {tmp_path}/run --patience 2 --log mlflow --dry-run".split()
+    with subprocess.Popen([sys.executable, "-m", "gblend", *command, "--in-process"]) as job:
+        while job.poll() is None and not any(tmp_path.glob("*/*/*/config.json")):
+            time.sleep(0.01)
+        job.kill()
+    assert [path.name for path in tmp_path.iterdir()] == ["run.dry-run"]
+    (tmp_path / "run.dry-run/mine.txt").write_text("mine")
+    assert main([*command, "--json"]) == 0
+    printed = json.loads(capsys.readouterr().out)
+    assert (printed["is_upper_bound"], printed["methods"][0]["method"]) == (True, "equal")
+    assert [path.name for path in contents(tmp_path)] == ["run.dry-run", "mine.txt"]
+
+
+def test_the_root_of_a_bucket_is_refused(data, s3_bucket):
+    with pytest.raises(gb.InputError, match="has nothing above it"):
+        gb.fit(data, CONFIG, out=f"s3://{s3_bucket}", dry_run=True)
+
+
+def test_two_workers_must_end_with_the_same_parameters(data, tmp_path, ray_session):
+    """The method that works trains first, because it is the longer one."""
+    options = {"seeds": [0], "compute": gb.ComputeConfig(workers=2), "dry_run": True}
+    with pytest.raises(gb.JobError, match=r"Unsynchronized: .*workers 0 and 1 have different values of encoders\.a"):
+        gb.compare(data, CONFIG, methods=["online", f"{FAULTY}:Unsynchronized"], out=tmp_path / "out", **options)
+    assert contents(tmp_path) == {}
