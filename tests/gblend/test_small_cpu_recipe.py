@@ -95,7 +95,9 @@ def test_a_run_of_20_steps_has_the_score_of_its_parameters(tones, tmp_path):
 def test_so_has_a_run_that_is_used_within_an_epoch(tones, tmp_path):
     config = gb.recipes.small_cpu().with_settings({"epochs": 1, "min_epoch_steps": 20})
     stop_before(
-        lambda: gb.fit(tones, config, out=tmp_path, compute=gb.ComputeConfig(checkpoint_every=18)), SAVED, times=2
+        lambda: gb.fit(tones, config, out=tmp_path, compute=gb.ComputeConfig(checkpoint_every=18)),
+        f"epochs: {SAVED}",
+        times=2,
     )
     scores = gb.load_run(tmp_path, unfinished=True).evaluate(views=1).to_json()
     assert scores["heads"]["logmel"]["metrics"]["accuracy"] >= 0.9

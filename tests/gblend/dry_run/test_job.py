@@ -62,7 +62,7 @@ def test_begun_work_counts_as_done_and_ends_with_the_same_bits(data, tmp_path):
     compare = partial(gb.compare, data, CONFIG, methods=["offline"], seeds=[0], compute=HERE)
     compare(out=tmp_path / "plain")
     compare(out=tmp_path / "out", methods=["uni:a", "uni:b", "naive"])
-    stop_before(lambda: compare(out=tmp_path / "out"), SAVED, times=3)
+    stop_before(lambda: compare(out=tmp_path / "out"), f"epochs: {SAVED}", times=3)
     (tmp_path / "out/runs/naive-s0/state/000001").mkdir(parents=True)  # A real job would delete it.
     before = contents(tmp_path)
     estimate = compare(out=tmp_path / "out", dry_run=True)
