@@ -8,6 +8,9 @@ from gblend.schemas.tables import pc
 
 NO_FOLD = re.compile(r"\s*(|na|#?n/a|<na>|nan|null|none|\\N|[-?.])\s*", re.IGNORECASE)
 
+FOLD_NAME = re.compile(r"(?i:(?<![a-z])k?fold(?!er))|Fold(?!er)")
+"""Matches ``cv_fold`` and ``cvFold``, but neither ``folder`` nor ``scaffold``."""
+
 MAX_NUMBERED_FOLDS = 20
 
 
@@ -26,13 +29,14 @@ def with_empty_folds(columns: pa.Table) -> pa.Table:
         if column.type not in (pa.string(), pa.large_string(), pa.float32(), pa.float64()):
             continue
         values = pc.unique(column).drop_null()
-        is_named = re.search(r"fold(?!er)", field.name, re.IGNORECASE)
+        is_named = FOLD_NAME.search(field.name)
         if not is_named and len(values) > MAX_NUMBERED_FOLDS + 1:
             continue
         texts = values.cast(pa.string()).to_pylist()
         is_missing = [bool(NO_FOLD.fullmatch(text)) for text in texts]
         others = [text for text in texts if not NO_FOLD.fullmatch(text)]
-        if any(is_missing) and others and (is_named or all(map(str.isdigit, others))):
+        is_numbered = all(map(str.isdigit, others)) and "none" not in texts  # As a count, that word means 0.
+        if any(is_missing) and others and (is_named or is_numbered):
             empty = pc.is_in(column, value_set=values.filter(is_missing))
             columns = columns.set_column(at, field.name, pc.if_else(empty, None, column))
     return columns

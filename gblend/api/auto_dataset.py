@@ -31,7 +31,7 @@ from gblend.pipelines.annotations.notes import LeftOutNote, SplitNote
 from gblend.pipelines.annotations.table import BadRowsError
 from gblend.pipelines.annotations.table_splits import find_tables, names_divide
 from gblend.pipelines.decoding.clip_types import SPARSE_LIMITS, DecodeLimits
-from gblend.pipelines.manifest import DrawnSplits
+from gblend.pipelines.manifest import DrawnSplits, earlier_splits
 from gblend.pipelines.media.root import MediaRoot
 from gblend.pipelines.settings import TENSOR_EXTENSIONS
 from gblend.process.logs import muted
@@ -88,10 +88,7 @@ def read_source(
         )
     root = path_text(media.url or root_of_table(path or ""))
     words = ["manifest", "csv", "--annotations", path or "TABLE", "--videos", root, *flags]
-    tables = source if isinstance(source, list | tuple) else [source]
-    if all(isinstance(table, str | os.PathLike) for table in tables) and names_divide(
-        find_tables([*map(path_text, tables)])
-    ):
+    if file and _takes_named_splits(source, file):
         options["test"] = 0.0  # A draw would replace these splits.
     words += ["--val", f"{val}", "--test", f"{options['test']}"]
     try:
@@ -99,6 +96,15 @@ def read_source(
             return Manifest.from_table(source, videos=root, **options), words
     except BadRowsError as error:
         raise InputError(f"{error}; --bad-rows is a flag of `{shlex.join(['gblend', *words])}`") from error
+
+
+def _takes_named_splits(source: Any, file: str) -> bool:
+    """Whether the names of some tables give the splits of a manifest. One that has drawn its splits keeps them."""
+    tables = source if isinstance(source, list | tuple) else [source]
+    if not all(isinstance(table, str | os.PathLike) for table in tables):
+        return False
+    has_drawn = earlier_splits(absolute(file), {"val": FRACTION, "test": FRACTION})
+    return not has_drawn and names_divide(find_tables([*map(path_text, tables)]))
 
 
 def list_clips(source: Any, media: MediaRoot, *, groups: str, out: str) -> Manifest:

@@ -38,7 +38,7 @@ from gblend.config import ComputeConfig, TrainConfig
 from gblend.config.compute_config import GPU_SETTINGS
 from gblend.config.model_config import AFTER_REGRESSION
 from gblend.config.origins import Origin, TracedConfig
-from gblend.config.settings import Settings, setting_of, settings_to_repeat, to_flags
+from gblend.config.settings import RULES_WITHOUT_FLAG, Settings, setting_of, settings_to_repeat, to_flags
 from gblend.config.stored_recipe import StoredRecipe
 from gblend.config.train_config import Auto
 from gblend.config.versions import (
@@ -65,6 +65,7 @@ from gblend.recipes import (
     load_recipe,
     pretrained,
     recipe_to_tune,
+    small_cpu,
     stored_recipe,
 )
 from gblend.runs.source_run import APPLIES_TO
@@ -209,15 +210,18 @@ def _with_begun_work(
     """Fill in the values that the dataset, the hardware and the former defaults gave when the work began."""
     traced = traced.fill(changed_defaults(begun, has_multi_label=has_multi_label), Origin.BEGUN)
     fixed = former_rules(begun[VERSION_KEY])
-    if PRECISE_BN in (unchosen := unchosen_settings(begun)):
-        fixed[PRECISE_BN] = unchosen[PRECISE_BN]
+    if PRECISE_BN in unchosen_settings(begun):
+        fixed[PRECISE_BN] = 0
+        if traced.config.precise_bn_iters == small_cpu().precise_bn_iters:  # A renamed recipe makes it look chosen.
+            logger.warning("note: the work in --out is of an earlier release, and keeps --precise-bn-iters 0")
+            traced = traced.set({Origin.BEGUN: {PRECISE_BN: 0}})
     for name, value in fixed.items():
         if (chosen := setting_of(traced.config, name)) != value:
             raise InputError(
                 f"{name} is {chosen}, and an earlier release began the work in --out with {value}; leave it out, or "
                 "choose another --out"
             )
-    names = [BASE_RECIPE, *filter(traced.is_open, GPU_SETTINGS if compute.gpus else ())]
+    names = [BASE_RECIPE, *filter(traced.is_open, RULES_WITHOUT_FLAG + (GPU_SETTINGS if compute.gpus else ()))]
     names += ["batch_size"] if isinstance(traced.config.batch_size, Auto) else []
     return traced.set({Origin.BEGUN: {name: begun[name] for name in names if name in begun}})
 

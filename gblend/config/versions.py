@@ -135,7 +135,7 @@ def rules_to_repeat(stored: Settings) -> dict[str, Any]:
 
 
 def former_model(version: int, *, recipe: str) -> dict[str, Any]:
-    """Return the part of `former_defaults` that is the model of ``small-cpu``."""
+    """Return the part of `former_defaults` in which ``small-cpu`` differed: its model, and precise BatchNorm."""
     former = dict(SMALL_MODEL_OF_VERSION_6) if version < 7 and recipe not in SAME_MODEL else {}
     if version < 8:
         former[PRECISE_BN] = 0

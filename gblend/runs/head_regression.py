@@ -94,7 +94,7 @@ def _last_layers(model: BlendModel) -> dict[str, nn.Linear]:
     """Return the last layers that a regression can replace, by branch."""
     layers = {branch: head[-1] if type(head) is nn.Sequential else head for branch, head in model.heads.items()}
     return {
-        branch: layer
+        branch: cast(nn.Linear, layer)
         for branch, layer in layers.items()
         if type(layer) in (nn.Linear, DropoutLinear) and layer.bias is not None and [*layers.values()].count(layer) == 1
     }

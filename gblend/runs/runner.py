@@ -17,7 +17,7 @@ import torch
 
 from gblend.config import ComputeConfig, TrainConfig
 from gblend.config.settings import Settings
-from gblend.config.versions import VERSION_KEY
+from gblend.config.versions import PRECISE_BN, VERSION_KEY, unchosen_settings
 from gblend.data.batches import passes_per_epoch
 from gblend.data.run_data import RunData
 from gblend.data.split import untrained_classes
@@ -123,7 +123,7 @@ class Runner:
     """A further curve for log services, by epoch, to which ``after_epoch`` adds the value of each epoch."""
     settings_version: int | None = None
     """Settings version for new runs (`gblend.config.versions`). An earlier one brings its rules.
-    None is today's, unless ``group`` or the needed runs are of release 0.7.0 or earlier."""
+    None is today's, unless ``group`` or the needed runs are of an earlier release."""
 
     def __post_init__(self) -> None:
         if self.data.inputs is not None:
@@ -152,6 +152,8 @@ class Runner:
         settings[VERSION_KEY] = self.settings_version or version_of_new_run(
             self.config, group=self.group, needed=needed.values()
         )
+        if PRECISE_BN in unchosen_settings(settings):  # The recipe of that version had none.
+            settings[PRECISE_BN] = 0
         finished = finished_run(directory, settings, self.data.checksums)
         # Another node may not have downloaded the weights yet, and so lack their checksum.
         settings = json.loads(

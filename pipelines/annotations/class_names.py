@@ -12,7 +12,7 @@ import json
 import re
 import unicodedata
 from collections import Counter
-from collections.abc import Collection, Iterable, Mapping, Sequence
+from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
 
 from gblend.errors import InputError, shorten
 from gblend.pipelines.annotations.notes import SplitNote
@@ -187,7 +187,7 @@ def read_small_table(text: Text, *, what: str) -> tuple[list[str], list[dict[str
     return header, table.select(range(table.num_columns - 2)).to_pylist()  # Without the file and the line.
 
 
-def class_list(text: Text, *, what: str) -> tuple[str, ...]:
+def class_list(text: Text, *, what: str, labels: Callable[[], Iterable[str]] = tuple) -> tuple[str, ...]:
     r"""Read class names from a file with one name per line, in the order of the class indices.
 
     A header is skipped. Lines may have the index before or after the name, and the file may be a JSON list or map.
@@ -197,13 +197,14 @@ def class_list(text: Text, *, what: str) -> tuple[str, ...]:
     >>> class_list("id,name\n1,air drumming\n0,abseiling\n", what="labels.csv")
     ('abseiling', 'air drumming')
     """
-    return tuple(class_numbers(text, what=what, first=0))
+    return tuple(class_numbers(text, what=what, first=0, labels=labels))
 
 
-def class_numbers(text: Text, *, what: str, first: int) -> dict[str, int]:
+def class_numbers(text: Text, *, what: str, first: int, labels: Callable[[], Iterable[str]] = tuple) -> dict[str, int]:
     r"""Return the classes of `class_list` with the numbers that annotations have for them.
 
-    They count from ``first``, unless the list is of a subset whose classes have kept their numbers.
+    They count from ``first``, unless the list is of a subset whose classes have kept their numbers. If the
+    ``labels`` of the annotations are whole lines, such as "100 m sprint", these numbers are parts of the names.
 
     >>> class_numbers("9 dunk\n3 archery\n", what="classInd.txt", first=1)
     {'archery': 3, 'dunk': 9}
@@ -214,7 +215,10 @@ def class_numbers(text: Text, *, what: str, first: int) -> dict[str, int]:
     else:
         if lines and (lines[0].startswith("#") or set(map(plain_name, re.split("[,;\t]", lines[0]))) & HEADERS):
             lines = lines[1:]
-        by_index = _numbered_names(lines) or dict(enumerate(map(_unquoted, lines)))
+        by_index = _numbered_names(lines)
+        whole = [*map(_unquoted, lines)]
+        if not by_index or (_has_gaps(by_index) and not set(whole).isdisjoint(labels())):
+            by_index = dict(enumerate(whole))
     names = check_classes([*by_index.values()], what=what)
     numbers = by_index if _has_gaps(by_index) else range(first, first + len(names))
     return dict(zip(names, numbers, strict=True))

@@ -91,7 +91,12 @@ def manifest(
         splits: Split of each annotation file, in order. Default: taken from the column "split" or the file name.
         task: Name of the task.
     """
+
+    def read_labels() -> tuple[str, ...]:
+        with open_texts(annotations) as again:
+            return parse(again, task=task, splits=splits, bad_rows=flags.bad_rows).tasks[0].classes
+
     with open_texts(annotations) as texts, open_texts([classes] if classes else []) as lists:
-        names = class_list(lists[classes], what=classes) if classes else None
+        names = class_list(lists[classes], what=classes, labels=read_labels) if classes else None
         clips = parse(texts, task=task, classes=names, splits=splits, bad_rows=flags.bad_rows)
     return build_named(clips, flags, official=FILES)

@@ -1,6 +1,7 @@
 """Work of 0.8.0 keeps the model that ``small-cpu`` had then. See `add_small_cpu_work.py`."""
 
 import shutil
+from dataclasses import replace
 from pathlib import Path
 
 import pytest
@@ -86,3 +87,12 @@ def test_begun_work_keeps_its_running_statistics_and_the_position_of_its_dropout
     added = "comparison/runs/dropout-s0"
     assert gb.load_run(added).config.precise_bn_iters == 0
     assert read_json(f"{added}/config.json")["model"]["fused_dropout_position"] == "before-projection"
+
+
+def test_a_program_that_derives_its_settings_from_the_recipe_continues_and_adds_alike_runs():
+    config = replace(gb.load_run(AUDIO_RUN).config, base_recipe="", precise_bn_iters=8)
+    assert gb.fit("data", lambda: config, method="uni:logmel", out=AUDIO_RUN).config.precise_bn_iters == 0
+    runner = gb.Runner(data=gb.load_run_data("data", config), config=config, data_path="data", group="comparison")
+    runner.run(gb.RunSpec(method="uni:logmel", seed=1), "added")
+    counter = "encoders.logmel.stem.1.num_batches_tracked"
+    assert parameters(Path("added"))[counter] == parameters(AUDIO_RUN)[counter] > 8

@@ -41,6 +41,9 @@ NO_IDENTITY = (*names_with(TrainConfig, Role.NO_IDENTITY), "blend.probe_pass", V
 WITHOUT_RULES = 5
 """The last settings version without automatic rules."""
 
+RULES_AS_SETTINGS = 7
+"""The first version in which settings choose among them."""
+
 HOLDOUT_LIMIT = "holdout_max_clips"
 """Setting of ``blend`` that does not identify a run: where it changes V, it also changes ``data_fingerprint``."""
 
@@ -83,17 +86,18 @@ def identifying_settings(settings: Mapping[str, Any]) -> dict[str, Any]:
 def version_of_new_run(config: TrainConfig, *, group: str, needed: Iterable[str]) -> int:
     """Return the settings version of a run, given its comparison or search and the runs that it builds on.
 
-    Beside runs from before the automatic rules, it trains as they did, unless its settings choose among the rules.
+    Beside runs of an earlier release, it trains as they did, unless its settings choose among the automatic rules.
     """
-    if settings_to_repeat(TrainConfig(name=config.name), config).keys() & set(RULES):
-        return VERSION
     files = [f"{directory}/{CONFIG_FILE}" for directory in needed]
     if group:
         files.append(f"{group}/{SEARCH_FILE}")
         for folder in (f"{group}/runs", f"{group}/probes"):
             files += [f"{folder}/{name}/{CONFIG_FILE}" for name in list_directory(folder)]
-    is_earlier = any(version_of(read_object(file)) <= WITHOUT_RULES for file in files if exists(file))
-    return WITHOUT_RULES if is_earlier else VERSION
+    earliest = min((version_of(read_object(file)) for file in files if exists(file)), default=VERSION)
+    chooses_rules = settings_to_repeat(TrainConfig(name=config.name), config).keys() & set(RULES)
+    if earliest <= WITHOUT_RULES and not chooses_rules:
+        return WITHOUT_RULES
+    return max(earliest, RULES_AS_SETTINGS)
 
 
 def settings_to_keep(directory: str, settings: dict[str, Any]) -> dict[str, Any]:

@@ -6,7 +6,7 @@ import pandas as pd
 import pytest
 
 import gblend as gb
-from gblend.api.auto_dataset import read_source
+from gblend.api.auto_dataset import list_clips, read_source
 from gblend.pipelines.media.root import MediaRoot
 
 
@@ -45,7 +45,9 @@ def test_names_give_the_splits_to_manifests_and_to_auto(names, given):
     write_tables(*names)
     expected = dict(zip(names, [{"train"}, {"val"}, {"test"}], strict=True))
     assert splits_by_table(gb.Manifest.from_table(given or names, videos="media")) == expected
-    assert splits_by_table(read_source(given or names, MediaRoot(url="media"), groups="")[0]) == expected
+    assert (
+        splits_by_table(read_source(given or names, MediaRoot(url="media"), groups="", file="m.parquet")[0]) == expected
+    )
 
 
 def test_val_is_drawn_from_train_alone():
@@ -67,3 +69,11 @@ def test_a_draw_that_replaces_named_splits_says_so():
 def test_no_draw_is_advised_if_some_tables_name_their_split():
     with pytest.raises(gb.InputError, match=r"^more\.csv has no column 'split'; .* into its name$"):
         gb.Manifest.from_table(write_tables("more.csv", "test.csv"), videos="media")
+
+
+def test_auto_keeps_the_splits_that_an_earlier_release_has_drawn(lines):
+    tables = write_tables("train.csv", "test.csv")
+    drawn = gb.Manifest.from_table(tables, videos="media", val=0.1, test=0.1, out="clips.parquet")
+    again = list_clips(tables, MediaRoot(url="media"), groups="", out=".")
+    assert again.table["split"] == drawn.table["split"]
+    assert any("train gets clips of" in line for line in lines)

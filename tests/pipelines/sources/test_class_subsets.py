@@ -44,3 +44,12 @@ def test_the_numbers_of_a_class_list_may_have_gaps(tmp_path, source):
     task = manifest.tasks[0]
     assert task.classes == ("ski", "row")
     assert manifest.table[task.column][0].as_py() in (1, [1])
+
+
+@pytest.mark.parametrize("classes", [("100 m sprint", "3 point shot"), ("point shot", "m sprint")])
+def test_the_labels_tell_whether_a_number_is_a_part_of_a_name(tmp_path, classes):
+    (tmp_path / f"{ID}_000000_000010.mp4").touch()
+    files = {"annotations": tmp_path / "train.csv", "classes": tmp_path / "classes.txt"}
+    files["annotations"].write_text(f"label,youtube_id,time_start,time_end\n{classes[0]},{ID},0,10")
+    files["classes"].write_text("100 m sprint\n3 point shot")
+    assert gb.Manifest.from_dataset("kinetics", tmp_path, **files).tasks[0].classes == classes
