@@ -42,6 +42,9 @@ def _describe(name: str, value: Any) -> tuple[str, dict[str, Any]]:
 
     if name.endswith(".grid_search"):
         raise InputError(f'space cannot have {name}; use tune.choice with search="grid", or {OWN_TUNER}')
+    items = value.categories if isinstance(value, sample.Categorical) else value
+    if isinstance(items, list | tuple) and any(isinstance(item, sample.Domain) for item in items):
+        raise InputError(f"space: {name} has domains within a list; use tune.choice of whole values, or {OWN_TUNER}")
     if not isinstance(value, sample.Domain):
         return "choice", {"values": [plain_value(value, name)]}
     if isinstance(value, sample.Categorical):

@@ -4,6 +4,7 @@ Ray waits for ever, without a message, for workers that no node can hold. If the
 raise an error before anything waits.
 """
 
+import logging
 from collections.abc import Sequence
 
 import ray
@@ -22,6 +23,8 @@ from gblend.workers.placement import (
     require_workers,
     resources_of,
 )
+
+logger = logging.getLogger(__name__)
 
 OPEN_SETS = 8
 """Number of sets of clips that a Ray process keeps open if Ray Data reads them. Each split and each selection of
@@ -74,9 +77,14 @@ def require_room(compute: ComputeConfig, *, spread: bool) -> None:
 
     With ``spread``, probes train on groups of workers beside the run's own.
     """
-    if can_add_nodes():
-        return
     is_beside_trial = compute.world_size > 1 and bool(trial_bundles())
+    if can_add_nodes():
+        if is_beside_trial:
+            logger.warning(
+                "note: workers start beside the trials of Ray Tune, and wait if those fill all nodes that the "
+                "autoscaler may add; then lower max_concurrent_trials"
+            )
+        return
     nodes = nodes_beside_trials() if is_beside_trial else cluster_nodes()
     try:
         require_workers(nodes, compute)
