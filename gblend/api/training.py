@@ -65,7 +65,7 @@ def fit(data: PathLike, config: Recipe, *, dry_run: Literal[False] = False, **op
 def fit(data: PathLike, config: Recipe, *, dry_run: Literal[True], **options: Any) -> TrainingEstimate: ...
 @overload
 def fit(data: PathLike, config: Recipe, *, dry_run: bool, **options: Any) -> Run | TrainingEstimate: ...
-def fit(
+def fit(  # pyright: ignore[reportInconsistentOverload]
     data: PathLike,
     config: Recipe,
     *,
@@ -185,7 +185,7 @@ def compare(data: PathLike, config: Recipe, *, dry_run: Literal[False] = False, 
 def compare(data: PathLike, config: Recipe, *, dry_run: Literal[True], **options: Any) -> TrainingEstimate: ...
 @overload
 def compare(data: PathLike, config: Recipe, *, dry_run: bool, **options: Any) -> Comparison | TrainingEstimate: ...
-def compare(
+def compare(  # pyright: ignore[reportInconsistentOverload]
     data: PathLike,
     config: Recipe,
     *,

@@ -4,17 +4,18 @@ The runs write to a directory beside ``out``, which tests the same storage. It i
 the next dry run.
 """
 
+import os
 import time
 import uuid
 from collections.abc import Iterator, Sequence
-from contextlib import contextmanager
+from contextlib import ExitStack, contextmanager
 from dataclasses import dataclass, field, replace
 
 from gblend.config import ComputeConfig
 from gblend.dry_run.estimate import TrainingEstimate
 from gblend.dry_run.projection import job_s
 from gblend.dry_run.task import DryRunTask, ProjectedRun
-from gblend.errors import InputError, JobError
+from gblend.errors import InputError, JobError, StoreError
 from gblend.methods import find_method
 from gblend.methods.own_settings import with_own_settings
 from gblend.process.durations import Report, bytes_text
@@ -67,11 +68,15 @@ def dry_run_plans(plans: Sequence[Plan], compute: ComputeConfig, *, out: str, st
 
 @contextmanager
 def _scratch_beside(out: str) -> Iterator[str]:
-    if "/" not in out.rstrip("/").rpartition("://")[2]:
-        raise InputError(f"a dry run writes beside --out, and {out} has nothing above it; use a directory in it")
+    if "/" not in out.rstrip("/").rpartition("://")[2] or os.path.ismount(out):
+        raise InputError(f"a dry run writes beside --out, and {out} is the top of its storage; use a directory in it")
     directory = f"{out.rstrip('/')}.dry-run"
     own_names = "runs-[0-9a-f]{32}"
-    with claim_output(directory):
+    with ExitStack() as claim:
+        try:
+            claim.enter_context(claim_output(directory))
+        except (InputError, StoreError) as error:
+            raise InputError(f"a dry run writes beside --out: {error}") from error
         try:
             yield f"{directory}/runs-{uuid.uuid4().hex}"
         finally:

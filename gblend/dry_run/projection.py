@@ -51,7 +51,8 @@ class Projection:
     def _training_s(self) -> float:
         epoch_s = self._epoch_s("epochs", clips=len(self.data.train), tried_epochs=EPOCHS)
         if self.method.has_solver:
-            epoch_s *= len(self.data.train) / len(self.sample.train)
+            solving_s = (self._sum("training") - self._inner_s(("training",))) / EPOCHS
+            epoch_s += solving_s * (len(self.data.train) / len(self.sample.train) - 1)
         splits = ["val"] if self.config.patience else []
         more = _measured_clips(self.data, splits) / _measured_clips(self.sample, splits)
         measurement_s = more * min(self.seconds["training", "measurement"])

@@ -46,10 +46,10 @@ def reading_of(data: RunData) -> Reading:
     return "memory" if size_bytes < psutil.virtual_memory().total / 2 else "disk"
 
 
-def sample_data(data: RunData, *, steps: int, batch_size: int, reading: Reading) -> RunData:
-    """Return the data with at most ``steps`` batches in each set. All workers and methods get the same clips."""
+def sample_data(data: RunData, *, steps: int, train_clips: int, reading: Reading) -> RunData:
+    """Return the data with at most ``steps`` batches in each measured set, the same for all workers and methods."""
     measured = steps * MEASURE_BATCH * distributed.world_size()
-    positions = _choose(data.train, steps * batch_size, reading)
+    positions = _choose(data.train, train_clips, reading)
     train = _take(data.train, positions, reading)
     heldout = _take(data.heldout, _choose(data.heldout, measured, reading), reading)
     train_slice = list(range(min(len(train), len(heldout))))

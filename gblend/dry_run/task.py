@@ -16,6 +16,7 @@ from gblend.dry_run.sample import Reading, count_steps, reading_of, sample_data
 from gblend.dry_run.short_run import ShortRunner, StepTimer
 from gblend.errors import JobError
 from gblend.methods import find_method
+from gblend.methods.linear import Linear
 from gblend.methods.own_settings import with_own_settings
 from gblend.networks import distributed
 from gblend.process.logs import RUN_NOTES, muted
@@ -23,6 +24,9 @@ from gblend.process.phases import PhaseLog, PhasePath
 from gblend.schemas.run import CHECKPOINT_FILE
 from gblend.storage.files import Store, delete
 from gblend.workers.worker import TrainRun, WorkerProcess, error_text
+
+SOLVER_CLIPS = 4096
+"""On fewer clips, the time of a regression hardly depends on their number, and could not be scaled."""
 
 
 @dataclass(frozen=True, kw_only=True, slots=True)
@@ -74,8 +78,9 @@ class DryRunTask(TrainRun):
         config = method.configure(with_own_settings(self.run.spec.method, real.config))
         reading = reading_of(real.data)
         steps = count_steps(process.compute.loader_processes)
+        clips = SOLVER_CLIPS if isinstance(method, Linear) else steps * config.batch_size
         runner = ShortRunner(
-            data=sample_data(real.data, steps=steps, batch_size=config.batch_size, reading=reading),
+            data=sample_data(real.data, steps=steps, train_clips=clips, reading=reading),
             config=real.config,
             data_path=real.data_path,
             device=real.device,
@@ -120,7 +125,7 @@ class DryRunTask(TrainRun):
             seconds=projection.run_s(),
             windows_per_s=None if steps is None else steps.clips_per_s,
             waiting_fraction=None if steps is None else steps.waiting_fraction,
-            gpu_memory_bytes=max(peaks) if has_gpu else None,
+            gpu_memory_bytes=max(*peaks, torch.cuda.max_memory_allocated(device)) if has_gpu else None,
             gpu_capacity_bytes=torch.cuda.get_device_properties(device).total_memory if has_gpu else None,
         )
 

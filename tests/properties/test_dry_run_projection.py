@@ -53,7 +53,7 @@ def test_the_projection_counts_the_work_of_the_real_run(seed, tmp_path, monkeypa
 @pytest.mark.parametrize(("reading", "repeats"), [("memory", True), ("ranges", True), ("disk", False)])
 def test_a_sample_spans_the_dataset_and_repeats_no_clips_that_only_it_would_find_cached(reading, repeats, tmp_path):
     data = gb.load_run_data(write_data(tmp_path, 3000), gb.recipes.features(), LoaderSettings())
-    sample = sample_data(data, steps=4, batch_size=16, reading=reading).train
+    sample = sample_data(data, steps=4, train_clips=64, reading=reading).train
     numbers = sorted(map(int, sample.index.clip_ids))
     assert (len(set(numbers)), numbers[0] < 600, numbers[-1] > 2400) == (64, True, True)
     first, second = (next(training_loader(sample, [list(range(16))], (epoch,))) for epoch in range(2))

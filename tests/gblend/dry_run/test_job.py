@@ -113,7 +113,7 @@ def test_the_command_removes_what_a_killed_one_left_and_prints_json(data, tmp_pa
 
 
 def test_the_root_of_a_bucket_is_refused(data, s3_bucket):
-    with pytest.raises(gb.InputError, match="has nothing above it"):
+    with pytest.raises(gb.InputError, match="is the top of its storage"):
         gb.fit(data, CONFIG, out=f"s3://{s3_bucket}", dry_run=True)
 
 
