@@ -6,6 +6,7 @@ from gblend.methods.names import BUILT_IN
 from tests.support.paths import ROOT
 
 OTHER_MEANINGS = {
+    "gblend/search/tune_space.py": {"linear"},
     "gblend/config/blend_config.py": {"offline", "equal"},  # Values of blend.reuse and blend.encoder_rates.
     "gblend/search/near_recipe.py": {"equal"},
     "gblend/search/recipe_spaces.py": {"equal"},

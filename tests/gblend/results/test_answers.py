@@ -201,14 +201,14 @@ def test_lost_groups_are_named_and_only_their_return_computes_the_verdict_again(
 @pytest.mark.parametrize(
     ("singles", "naive", "verdict"),
     [
-        ([run("uni:look", 0.4)], 0.95, "Cannot tell .* takes scores of `uni:audio`. .* no score of audio alone"),
-        ([run("uni:look", 0.4), SINGLES[0]], 0.95, "Joint training clearly helps"),
-        (SINGLES[:1], 0.6, "Joint training clearly hurts"),
+        ([run("uni:look", 0.4)], 0.95, "Cannot tell .* takes scores of `uni:voice`. .* no score of voice alone"),
+        ([run("uni:look", 0.4), run("uni:voice", 0.8)], 0.95, "Joint training clearly helps"),
+        ([run("uni:voice", 0.8)], 0.6, "Joint training clearly hurts"),
     ],
 )
 def test_only_helping_needs_every_modality_alone(compare, tmp_path, singles, naive, verdict):
-    data = write_clips(tmp_path / "data", modalities=["look", "audio"])
-    comparison = compare(*singles, run("naive", naive), data=data, modalities=["look", "audio"])
+    data = write_clips(tmp_path / "data", modalities=["look", "voice"])
+    comparison = compare(*singles, run("naive", naive), data=data, modalities=["look", "voice"])
     assert re.match(verdict, " ".join(comparison.advice))
 
 
