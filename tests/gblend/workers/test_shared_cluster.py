@@ -31,6 +31,7 @@ def hold(monkeypatch):
     """Let Ray describe `NODES`. The function makes the entrypoint hold some resources of the first."""
     free = {"CPU": 12.0, "GPU": 3.0}
     monkeypatch.setattr(ray, "is_initialized", lambda: True)
+    monkeypatch.setattr(ray.util, "get_current_placement_group", lambda: None)
     monkeypatch.setenv("RAY_ADDRESS", "head:6379")
     monkeypatch.setattr(ray, "nodes", lambda: [{"NodeID": k, "Alive": True, "Resources": v} for k, v in NODES.items()])
     monkeypatch.setattr(ray, "cluster_resources", lambda: {"CPU": 12.0, "GPU": 3.0})
