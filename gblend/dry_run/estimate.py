@@ -81,6 +81,7 @@ class TrainingEstimate:
         hardware = f"{self.workers} worker{'s' if self.workers > 1 else ''}"
         if self.gpus:
             hardware = f"{self.gpus:g} GPU{'s' if self.gpus > 1 else ''}, or {self.gpu_hours:.1f} GPU hours"
-        total = f"In all: {time} on {hardware}, and {bytes_text(self.checkpoint_bytes)} of checkpoints."
+        storage = bytes_text(self.checkpoint_bytes)
+        total = f"In all, with start-up: {time} on {hardware}, and up to {storage} of checkpoints."
         finished = f" Finished runs: {self.finished_runs}." if self.finished_runs else ""
-        return "\n".join([table, total + finished, *self.notes])
+        return "\n".join(["The dry run has passed. It projects:", table, total + finished, *self.notes])
