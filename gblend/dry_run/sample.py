@@ -7,13 +7,13 @@ from functools import partial
 from typing import Literal, cast
 
 import numpy as np
-import psutil
 import torch
 
 from gblend.data.batches import Batch
 from gblend.data.run_data import RunData
 from gblend.data.stored_clip_dataset import BatchIndex, StoredClipDataset, WindowDataset
 from gblend.networks import distributed
+from gblend.process.system import free_memory_bytes
 from gblend.schemas import feature_file
 from gblend.training.forward_pass import MEASURE_BATCH
 
@@ -34,7 +34,7 @@ def count_steps(loaders: int) -> int:
 
 
 def reading_of(data: RunData) -> Reading:
-    """Tell how the real job reads. The page cache is taken to hold a dataset of half the node's memory."""
+    """Tell how the real job reads. The page cache is taken to hold a dataset of half the free memory."""
     clips = cast(StoredClipDataset, data.train)
     files = clips.reader.files
     if not clips.modalities_read:
@@ -43,7 +43,7 @@ def reading_of(data: RunData) -> Reading:
         return "ranges" if files.by_ranges else "copies"
     shards = clips.index.shards.counts()
     size_bytes = sum(files.stored(shard, feature_file(name)).size for shard in shards for name in clips.modalities_read)
-    return "memory" if size_bytes < psutil.virtual_memory().total / 2 else "disk"
+    return "memory" if size_bytes < free_memory_bytes() / 2 else "disk"
 
 
 def sample_data(data: RunData, *, steps: int, train_clips: int, reading: Reading) -> RunData:
