@@ -22,6 +22,7 @@ from benchmarks.shared.job import environment
 from benchmarks.shared.object_store import object_store
 from benchmarks.shared.table import table
 from benchmarks.speed.blend_cost import write_clips
+from tests.support.shards import write_done
 
 MAX_ERROR = 0.3
 MAX_GROWTH = 1.5
@@ -57,6 +58,7 @@ def main() -> int:
     with tempfile.TemporaryDirectory() as folder, object_store(Path(folder)) as store:
         root = Path(folder)
         write_clips(root / "bucket/data", args.clips)
+        write_done(root / "bucket/data")
         store.take_counts(latency_s=LATENCY_S)
         for name in args.only:
             job = f"{JOBS['online' if name == 'growth' else name]} --epochs {args.epochs}"

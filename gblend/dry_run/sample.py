@@ -1,6 +1,7 @@
 """The clips of a dry run. They go through the loader of the whole dataset, which has chosen caches by the real size."""
 
 import math
+import os
 from collections.abc import Iterator, Sequence
 from dataclasses import replace
 from functools import partial
@@ -15,6 +16,7 @@ from gblend.data.stored_clip_dataset import BatchIndex, StoredClipDataset, Windo
 from gblend.networks import distributed
 from gblend.process.system import free_memory_bytes
 from gblend.schemas import feature_file
+from gblend.storage.files import Store
 from gblend.training.forward_pass import MEASURE_BATCH
 
 MIN_TIMED_STEPS = 10
@@ -42,7 +44,8 @@ def reading_of(data: RunData) -> Reading:
     if not files.is_local:
         return "ranges" if files.by_ranges else "copies"
     shards = clips.index.shards.counts()
-    size_bytes = sum(files.stored(shard, feature_file(name)).size for shard in shards for name in clips.modalities_read)
+    paths = [files.path(shard, feature_file(name)) for shard in shards for name in clips.modalities_read]
+    size_bytes = sum(os.path.getsize(Store(path).root) for path in paths)
     return "memory" if size_bytes < free_memory_bytes() / 2 else "disk"
 
 

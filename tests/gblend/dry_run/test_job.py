@@ -14,6 +14,7 @@ import gblend as gb
 from gblend.jobs.cli import main
 from gblend.methods.names import BUILT_IN
 from tests.support.interrupted_runs import SAVED, stop_before
+from tests.support.shards import gradient_clip, write_dataset
 from tests.support.trained_runs import assert_same_parameters
 
 HERE = gb.ComputeConfig(in_process=True)
@@ -58,6 +59,16 @@ def test_the_steps_depend_neither_on_the_clips_nor_on_the_epochs(clips, tmp_path
 
 
 @pytest.mark.slow
+def test_local_shards_need_no_done_file_as_in_training(tmp_path):
+    clips = {
+        split: [gradient_clip(f"{split}{i}", seed=i, label=i % 3) for i in range(12)] for split in ("train", "val")
+    }
+    data = write_dataset(tmp_path / "data", clips)
+    config = gb.recipes.small_cpu().with_settings({"batch_size": 4})
+    assert not [*tmp_path.rglob("done.json")]
+    assert gb.fit(data, config, method="uni:logmel", out=tmp_path / "run", compute=HERE, dry_run=True).seconds > 0
+
+
 def test_begun_work_counts_as_done_and_ends_with_the_same_bits(data, tmp_path):
     compare = partial(gb.compare, data, CONFIG, methods=["offline"], seeds=[0], compute=HERE)
     compare(out=tmp_path / "plain")
