@@ -140,6 +140,7 @@ class _DryRun:
             title = self.tasks[index].title
             # A process that was killed could not name its phase.
             failures.append(f"{phases.get(index, title) if reason.kind == 'lost' else title}: {reason}")
+            queue.close()  # The other methods would mostly fail alike, each after the start of new workers.
 
         with at_work(workers[: len(self.tasks)], queue, finish=finish, fail=fail, report=show):
             queue.wait()

@@ -1,5 +1,6 @@
 """Custom code with faults that only some phases of a run show."""
 
+import logging
 import os
 import signal
 
@@ -32,6 +33,12 @@ class KilledInEvalMode(Encoder):
         if not self.training:
             os.kill(os.getpid(), signal.SIGKILL)
         return super().forward(x)
+
+
+class LogsAndFails(gb.Method):
+    def step_hooks(self, model, config, runs):
+        logging.getLogger("gblend").warning("about to fail")
+        raise KeyError("no hooks")
 
 
 class OwnGradients(gb.StepHook):

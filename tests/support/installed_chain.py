@@ -32,6 +32,7 @@ CHAIN = (
     "preprocess --manifest clips.parquet --videos videos --out data",
     "inspect data --contact-sheet sheet.png",
     f"compare small-cpu --data data --out comparison {SHORT} --methods naive gblend-online --seeds 0",
+    "train small-cpu --data data --out run --epochs 2 --patience 8 --dry-run",
     "train small-cpu --data data --out run --epochs 2 --patience 8",
     "evaluate --run run --data data --split test",
     "report run --out report.html",

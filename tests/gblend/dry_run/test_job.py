@@ -108,6 +108,17 @@ def test_so_does_a_worker_that_is_killed(data, tmp_path):
 
 
 @pytest.mark.slow
+def test_the_first_failure_ends_it(data, tmp_path, lines):
+    methods = [f"{FAULTY}:LogsAndFails(epochs={epochs})" for epochs in (20, 30)]
+    with pytest.raises(gb.JobError, match="no hooks"):
+        gb.compare(
+            data, CONFIG, methods=methods, out=tmp_path / "out", compute=gb.ComputeConfig(parallel_runs=1), dry_run=True
+        )
+    assert " ".join(lines).count("about to fail") == 1
+    assert contents(tmp_path) == {}
+
+
+@pytest.mark.slow
 def test_the_command_removes_what_a_killed_one_left_and_prints_json(data, tmp_path, capsys, monkeypatch):
     monkeypatch.setenv("MLFLOW_TRACKING_URI", f"sqlite:///{tmp_path}/mlflow.db")
     command = f"train features --data {data} --out {tmp_path}/run --patience 2 --log mlflow --dry-run".split()
