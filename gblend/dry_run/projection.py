@@ -8,7 +8,7 @@ from statistics import median
 from gblend.config import TrainConfig
 from gblend.data.batches import passes_per_epoch, steps_per_epoch
 from gblend.data.run_data import RunData
-from gblend.dry_run.short_run import EPOCHS, StepTimer
+from gblend.dry_run.short_run import EPOCHS, SETUP, StepTimer
 from gblend.methods import Method
 from gblend.methods.average import Average
 from gblend.methods.linear import CHOICE_CLIPS
@@ -33,20 +33,24 @@ class Projection:
 
     def run_s(self) -> float:
         """Return the time of the real run, without `warm_up_s`."""
-        fixed_s = self.total_s - self._inner_s(()) + self._sum("writing the run")  # The setup is in no phase.
+        fixed_s = self.total_s - self._inner_s(()) + self._sum("writing the run") + self._setup_s()
         if self.method.is_ensemble:
             return fixed_s
         fitting_s = self._sum("fitting the heads") + self._sum("refit", "fitting the heads")
-        fitting_s *= min(len(self.data.train), CHOICE_CLIPS) / len(self.sample.train)
+        fitting_s *= _fitted_clips(self.data) / _fitted_clips(self.sample)
         scoring_s = self._sum("scoring") * _scored_clips(self.data) / _scored_clips(self.sample)
         return fixed_s + fitting_s + self._training_s() + self._probes_s() + self._refit_s() + scoring_s
 
     def warm_up_s(self) -> float:
-        """Return how much longer the steps took than at their final speed, as for compilation."""
+        """Return how much longer the setup and the steps took than in the end, as for imports and compilation."""
         steady_s = sum(
             clips * self._clip_s(stage) / len(self.timer.steady[stage]) for stage, clips in self.timer.clips.items()
         )
-        return max(0.0, sum(self.timer.total_s.values()) - steady_s)
+        return max(0.0, sum(self.timer.total_s.values()) - steady_s) + max(0.0, self._sum(SETUP) - self._setup_s())
+
+    def _setup_s(self) -> float:
+        """Return the time of the second setup, which had nothing left to import or download."""
+        return self._sum("loading a checkpoint", SETUP)
 
     def _training_s(self) -> float:
         epoch_s = self._epoch_s("epochs", clips=len(self.data.train), tried_epochs=EPOCHS)
@@ -95,7 +99,8 @@ class Projection:
         saves = 1 + (steps // self.checkpoint_every if self.checkpoint_every else 0)
         save_s = median(self.seconds.get((name, "saving a checkpoint")) or self.seconds["saving a checkpoint",])
         between_s = self._sum(name) - self._inner_s((name,)) - self.timer.total_s.get(stage, 0.0)
-        return passes * clips * self._clip_s(stage) + saves * save_s + max(0.0, between_s) / tried_epochs
+        steps_s = passes * clips * self._clip_s(stage) + sum(self.timer.extra_wait_s.get(stage, {}).values())
+        return steps_s + saves * save_s + max(0.0, between_s) / tried_epochs
 
     def _clip_s(self, stage: StepStage) -> float:
         return sum(1 / record.clips_per_s for record in self.timer.steady.get(stage, {}).values())
@@ -109,6 +114,10 @@ class Projection:
 
 def _measured_clips(data: RunData, splits: Collection[str] = ()) -> int:
     return len(data.train_slice) + len(data.heldout) + sum(len(data.splits[name]) for name in splits)
+
+
+def _fitted_clips(data: RunData) -> int:
+    return min(len(data.train), CHOICE_CLIPS) + min(len(data.heldout), CHOICE_CLIPS)
 
 
 def _scored_clips(data: RunData) -> int:

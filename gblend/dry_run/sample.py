@@ -10,7 +10,7 @@ from typing import Literal, cast
 import numpy as np
 import torch
 
-from gblend.data.batches import Batch
+from gblend.data.batches import Batch, measuring_loader, steps_per_epoch
 from gblend.data.run_data import RunData
 from gblend.data.stored_clip_dataset import BatchIndex, StoredClipDataset, WindowDataset
 from gblend.networks import distributed
@@ -26,13 +26,24 @@ Reading = Literal["memory", "disk", "copies", "ranges"]
 
 
 def count_steps(loaders: int) -> int:
-    """Return the steps of an epoch. The first is not timed, and loaders deliver the others in whole rounds.
+    """Return the steps of an epoch: whole rounds of a batch from each loader, of which the first is not timed.
 
-    >>> [count_steps(loaders) for loaders in (0, 3, 8)]
-    [11, 13, 25]
+    >>> [count_steps(loaders) for loaders in (1, 3, 8)]
+    [11, 15, 32]
     """
-    loaders = max(1, loaders)
-    return 1 + loaders * max(3, math.ceil(MIN_TIMED_STEPS / loaders))
+    return loaders * (1 + max(3, math.ceil(MIN_TIMED_STEPS / loaders)))
+
+
+def count_clips(steps: int, *, of_clips: int, batch_size: int) -> int:
+    """Return the clips of that many steps. As in the real epoch, some batches are larger or smaller than the others.
+
+    That decides the peak of memory, and whether a model is compiled again.
+
+    >>> [count_clips(10, of_clips=clips, batch_size=16) for clips in (1600, 1601, 1599)]
+    [160, 161, 159]
+    """
+    clips = steps * of_clips / steps_per_epoch(of_clips, batch_size)
+    return math.ceil(clips) if clips > steps * batch_size else math.floor(clips)
 
 
 def reading_of(data: RunData) -> Reading:
@@ -69,6 +80,16 @@ def sample_data(data: RunData, *, steps: int, train_clips: int, reading: Reading
     )
 
 
+def start_reading(sample: RunData, reading: Reading) -> None:
+    """Start the loaders and fill the cache. In the first phase that reads, this time would be scaled with its clips."""
+    world = distributed.world_size()
+    for clips in (sample.train, sample.heldout, *sample.splits.values()):
+        positions = list(range(len(clips) if reading == "copies" else min(len(clips), world)))
+        if len(positions) > distributed.rank():
+            for _ in measuring_loader(clips, positions, batch_size=MEASURE_BATCH, rank=distributed.rank(), world=world):
+                pass
+
+
 def _choose(clips: WindowDataset, count: int, reading: Reading) -> np.ndarray:
     """Return random positions. Every modality and task is among the first, so that a rare one is tried too."""
     index = cast(StoredClipDataset, clips).index
@@ -97,9 +118,11 @@ def _load_from_whole(
     indices: Sequence[BatchIndex],
 ) -> Iterator[Batch]:
     assert whole.feed is not None, "workers open their clips with a loader"
-    is_training = any(entropy is not None for _, entropy in indices)
-    if reading == "disk" and is_training:  # The page cache would have the clips of an earlier pass, or dry run.
-        positions = np.random.default_rng().choice(len(whole), len(positions), replace=False)
-    requests = [(positions[list(batch)].tolist(), entropy) for batch, entropy in indices]
+    rng = np.random.default_rng()  # Unseeded, because the page cache may have the clips of an earlier dry run.
+    requests = []
+    for places, entropy in indices:
+        is_new = reading == "disk" and entropy is not None
+        chosen = rng.integers(len(whole), size=len(places)) if is_new else positions[list(places)]
+        requests.append((chosen.tolist(), entropy))
     for at, batch in enumerate(whole.feed(modalities, requests)):
         yield replace(batch, position=torch.tensor(indices[at][0]))

@@ -27,6 +27,8 @@ from gblend.training.train_state import TrainState
 
 EPOCHS = 2
 
+SETUP = "the setup"
+
 MAX_REPEATED_STEPS = 50
 """Limit of ``min_epoch_steps``."""
 
@@ -58,27 +60,39 @@ def shorten(config: TrainConfig, *, clips: int, sampled_clips: int) -> TrainConf
 
 @dataclass(kw_only=True)
 class StepTimer(StepMonitor):
-    """Records the first step of an epoch apart from the others, because it waits for the loader and the compiler."""
+    """Records the first steps of an epoch apart from the others, because they wait for the loaders and the compiler."""
 
+    loaders: int
+    """Number of these steps. Their batches are read at the same time, so only the first may have to wait."""
+    extra_wait_s: dict[StepStage, dict[tuple[str, ...], float]] = field(default_factory=dict)
+    """How much longer they waited for data than as many later steps, in the last epoch of each stage."""
     steady: dict[StepStage, dict[tuple[str, ...], StepRecord]] = field(default_factory=dict)
     """The last record of each stage, by the branches that train together."""
     total_s: dict[StepStage, float] = field(default_factory=dict)
     clips: dict[StepStage, int] = field(default_factory=dict)
     """The time and the clips of all steps of each stage."""
+    _first_wait_s: float = 0.0
 
     def count_step(self, state: TrainState, stage: StepStage) -> None:
         """Count a step, and raise `JobError` for a loss that is not finite."""
         super().count_step(state, stage)
         step = self._traces[-1]
-        if state.step > 1 and not step.epoch.is_integer():
+        if state.step != self.loaders and not step.epoch.is_integer():
             return
         self.total_s[stage] = self.total_s.get(stage, 0.0) + seconds_between(self._traces[0].marks[0], step.marks[-1])
-        self.clips[stage] = self.clips.get(stage, 0) + sum(trace.clips for trace in self._traces)
+        clips = sum(trace.clips for trace in self._traces)
+        self.clips[stage] = self.clips.get(stage, 0) + clips
         record = self.record()
         assert record is not None
         require_finite(record.loss)
         branches = tuple(name for learner in state.learners for name in learner.model.branches)
         self.steady.setdefault(stage, {})[branches] = record
+        wait_s = record.waiting_fraction * clips / record.clips_per_s
+        if state.step <= self.loaders:
+            self._first_wait_s = wait_s
+        else:
+            usual_s = wait_s * self.loaders / (state.step - self.loaders)
+            self.extra_wait_s.setdefault(stage, {})[branches] = max(0.0, self._first_wait_s - usual_s)
 
 
 @dataclass(kw_only=True)
@@ -91,10 +105,12 @@ class ShortRunner(Runner):
     """Gets the size of each checkpoint, on worker 0."""
 
     def _prepare_trainer(self, spec: RunSpec, settings: Settings, needed: Mapping[str, str]) -> Callable[..., Trainer]:
-        return partial(self._make_trainer, super()._prepare_trainer(spec, settings, needed))
+        with phase(SETUP):
+            return partial(self._make_trainer, super()._prepare_trainer(spec, settings, needed))
 
     def _make_trainer(self, make: Callable[..., Trainer], **options: Any) -> Trainer:
-        trainer = make(**options)
+        with phase(SETUP):
+            trainer = make(**options)
         trainer.config = shorten(trainer.config, clips=self.clips, sampled_clips=len(self.data.train))
         trainer.estimator.config = trainer.config
         trainer.monitor = self.timer

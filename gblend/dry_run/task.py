@@ -12,8 +12,8 @@ import torch
 from gblend.data.stored_clip_dataset import StoredClipDataset
 from gblend.dry_run.estimate import MethodEstimate
 from gblend.dry_run.projection import Projection
-from gblend.dry_run.sample import Reading, count_steps, reading_of, sample_data
-from gblend.dry_run.short_run import ShortRunner, StepTimer
+from gblend.dry_run.sample import Reading, count_clips, count_steps, reading_of, sample_data, start_reading
+from gblend.dry_run.short_run import SETUP, ShortRunner, StepTimer
 from gblend.errors import JobError
 from gblend.methods import find_method
 from gblend.methods.linear import Linear
@@ -77,8 +77,11 @@ class DryRunTask(TrainRun):
         method = find_method(self.run.spec.method)
         config = method.configure(with_own_settings(self.run.spec.method, real.config))
         reading = reading_of(real.data)
-        steps = count_steps(process.compute.loader_processes)
-        clips = SOLVER_CLIPS if isinstance(method, Linear) else steps * config.batch_size
+        loaders = distributed.broadcast_int(process.count_loaders(), device=real.device)
+        steps = count_steps(loaders)
+        clips = count_clips(steps, of_clips=len(real.data.train), batch_size=config.batch_size)
+        if isinstance(method, Linear):
+            clips = SOLVER_CLIPS
         runner = ShortRunner(
             data=sample_data(real.data, steps=steps, train_clips=clips, reading=reading),
             config=real.config,
@@ -87,8 +90,9 @@ class DryRunTask(TrainRun):
             compute=replace(real.compute, log=(), checkpoint_every=0),
             settings_version=real.settings_version,
             clips=len(real.data.train),
-            timer=StepTimer(every=sys.maxsize, micro_batches=config.micro_batches),
+            timer=StepTimer(every=sys.maxsize, micro_batches=config.micro_batches, loaders=loaders),
         )
+        start_reading(runner.data, reading)
         if distributed.rank() == 0:
             delete(self.directory)  # After the loss of a worker, all phases must be timed again.
         distributed.barrier()
@@ -138,4 +142,4 @@ def _device_time_s(device: torch.device) -> float:
 
 
 def _phase_text(path: PhasePath) -> str:
-    return " during ".join(reversed(path)) or "the setup"
+    return " during ".join(reversed(path)) or SETUP

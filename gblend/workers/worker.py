@@ -69,6 +69,15 @@ class WorkerProcess:
         """How this process loads its batches."""
         return LoaderSettings.of(self.compute, device=self.device, workers_here=self.sharers)
 
+    def count_loaders(self) -> int:
+        """Return how many processes read batches for this one at the same time."""
+        if self.compute.ingest != "ray":
+            return max(1, self.compute.loader_processes)
+        from gblend.workers.placement import readers_each
+        from gblend.workers.resources import cluster_nodes
+
+        return readers_each(cluster_nodes(), self.compute)
+
     def runner(self, plan: Plan, submit_probes: SubmitProbes | None = None) -> Runner:
         """Return the `Runner` for the runs of a plan.
 
@@ -98,11 +107,9 @@ class WorkerProcess:
             logger.info(line)
         data = data if plan.test == "scored" else without_test(data, plan.data)
         if self.compute.ingest == "ray":
-            from gblend.workers.placement import readers_each
             from gblend.workers.ray_loader import feed_from_ray  # Only here, because importing Ray takes a second.
-            from gblend.workers.resources import cluster_nodes
 
-            feed_from_ray(data, readers=readers_each(cluster_nodes(), self.compute), device=self.device)
+            feed_from_ray(data, readers=self.count_loaders(), device=self.device)
         return data
 
 

@@ -8,9 +8,9 @@ import pytest
 import torch
 
 import gblend as gb
-from gblend.data.batches import training_loader
-from gblend.data.shared_loader import LoaderSettings
-from gblend.dry_run.sample import sample_data
+from gblend.data.batches import batch_sizes, training_loader
+from gblend.data.shared_loader import LoaderSettings, SharedLoader
+from gblend.dry_run.sample import count_clips, sample_data
 from gblend.networks.tensor_encoders import PooledMlp
 from tests.support.cases import seeds
 
@@ -21,9 +21,30 @@ def write_data(out, clips):
     return gb.Dataset.from_arrays({name: rng.normal(np.eye(3)[labels]) for name in "ab"}, labels, out=out).path
 
 
+@pytest.fixture
+def clock(monkeypatch):
+    now = [0.0]
+
+    def count(module, inputs):
+        if isinstance(module, PooledMlp):
+            now[0] += len(inputs[0]) * (3 if module.training else 1)
+
+    monkeypatch.setattr(time, "perf_counter", lambda: now[0])
+    with torch.nn.modules.module.register_module_forward_pre_hook(count):
+        yield now
+
+
+def project_and_train(data, config, clock, *, loaders=0, **options):
+    options["compute"] = gb.ComputeConfig(in_process=True, loader_processes=loaders)
+    estimate = gb.fit(data, config, dry_run=True, **options)
+    clock[0] = 0.0
+    gb.fit(data, config, **options)
+    return estimate.seconds, clock[0]
+
+
 @pytest.mark.slow
 @pytest.mark.parametrize("seed", seeds(5))
-def test_the_projection_counts_the_work_of_the_real_run(seed, tmp_path, monkeypatch):
+def test_the_projection_counts_the_work_of_the_real_run(seed, tmp_path, clock):
     rng = random.Random(seed)
     method = rng.choice(["naive", "tracked", "online", "online", "online", "offline"])
     settings = {"epochs": rng.randint(3, 5), "min_epoch_steps": rng.choice([0, 0, 30]), "batch_size": 32}
@@ -34,20 +55,47 @@ def test_the_projection_counts_the_work_of_the_real_run(seed, tmp_path, monkeypa
         settings["blend.probe_fraction"] = rng.choice([0.5, 1.0])
     config = gb.recipes.features().with_settings(settings)
     data = write_data(tmp_path / "data", rng.choice([200, 1300]))
-    clock = [0.0]
-
-    def count(module, inputs):
-        if isinstance(module, PooledMlp):
-            clock[0] += len(inputs[0]) * (3 if module.training else 1)
-
-    monkeypatch.setattr(time, "perf_counter", lambda: clock[0])
-    options = {"method": method, "out": tmp_path / "run", "compute": gb.ComputeConfig(in_process=True)}
-    with torch.nn.modules.module.register_module_forward_pre_hook(count):
-        estimate = gb.fit(data, config, dry_run=True, **options)
-        clock[0] = 0.0
-        gb.fit(data, config, **options)
+    projected, real = project_and_train(data, config, clock, method=method, out=tmp_path / "run")
     # The plan's check of the model adds two clips to the several thousand of a run.
-    assert estimate.seconds == pytest.approx(clock[0], rel=0.01)
+    assert projected == pytest.approx(real, rel=0.01)
+
+
+@pytest.mark.slow
+def test_so_it_does_if_the_heads_are_fitted_first(tmp_path, clock):
+    settings = {"epochs": 2, "min_epoch_steps": 0, "batch_size": 8, "model.head_init": "regression"}
+    config = gb.recipes.features().with_settings(settings | {"model.tensor_width": 4})
+    data = write_data(tmp_path / "data", 1300)
+    projected, real = project_and_train(data, config, clock, method="equal", out=tmp_path / "run")
+    assert projected == pytest.approx(real, rel=0.01)
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("batch_s", [100, 5000])  # A step takes 192.
+def test_and_if_ten_loaders_share_a_store_so_that_their_batches_arrive_together(batch_s, tmp_path, clock, monkeypatch):
+    load = SharedLoader.batches
+
+    def load_in_rounds(self, name, modalities, indices):
+        started_s = clock[0]
+        for at, batch in enumerate(load(self, name, modalities, indices)):
+            if indices[at][1] is not None:
+                clock[0] = max(clock[0], started_s + batch_s * min(len(indices), 10 * (at // 10 + 1)))
+            yield batch
+
+    monkeypatch.setattr(SharedLoader, "batches", load_in_rounds)
+    config = gb.recipes.features().with_settings({"epochs": 5, "min_epoch_steps": 0, "batch_size": 32})
+    data = write_data(tmp_path / "data", 5000)
+    projected, real = project_and_train(data, config, clock, loaders=10, method="naive", out=tmp_path / "run")
+    # The first wait of two short epochs also counts as warm-up: at most 20 steps in a run of over 500.
+    assert projected == pytest.approx(real, rel=0.04)
+
+
+@pytest.mark.parametrize("seed", seeds(20))
+def test_a_sample_has_the_batch_sizes_of_a_long_epoch(seed):
+    rng = random.Random(seed)
+    batch_size = rng.randint(3, 256)
+    clips = rng.randint(batch_size**2 + 100, 2_000_000)
+    sampled = count_clips(rng.randint(11, 64), of_clips=clips, batch_size=batch_size)
+    assert set(batch_sizes(sampled, batch_size)) == set(batch_sizes(clips, batch_size))
 
 
 @pytest.mark.parametrize(("reading", "repeats"), [("memory", True), ("ranges", True), ("disk", False)])
@@ -56,6 +104,6 @@ def test_a_sample_spans_the_dataset_and_repeats_no_clips_that_only_it_would_find
     sample = sample_data(data, steps=4, train_clips=64, reading=reading).train
     numbers = sorted(map(int, sample.index.clip_ids))
     assert (len(set(numbers)), numbers[0] < 600, numbers[-1] > 2400) == (64, True, True)
-    first, second = (next(training_loader(sample, [list(range(16))], (epoch,))) for epoch in range(2))
+    first, second = training_loader(sample, [list(range(16))] * 2, (0,))  # Two passes of one epoch.
     assert first.position.tolist() == list(range(16))
     assert torch.equal(first.arrays["a"], second.arrays["a"]) == repeats

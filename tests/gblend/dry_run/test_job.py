@@ -21,6 +21,7 @@ HERE = gb.ComputeConfig(in_process=True)
 CONFIG = gb.recipes.features().with_settings(
     {"epochs": 5, "min_epoch_steps": 0, "batch_size": 16, "model.tensor_width": 8, "blend.refit_epochs": 2}
 )
+ON_CLIPS = gb.recipes.small_cpu().with_settings({"batch_size": 4})
 FAULTY = "tests.support.faulty_modules"
 
 
@@ -28,6 +29,13 @@ def write_data(out, clips):
     rng = np.random.default_rng(0)
     labels = np.arange(clips) % 3
     return gb.Dataset.from_arrays({name: rng.normal(4 * np.eye(3)[labels]) for name in "ab"}, labels, out=out).path
+
+
+def write_clips(out):
+    clips = {
+        split: [gradient_clip(f"{split}{i}", seed=i, label=i % 3) for i in range(12)] for split in ("train", "val")
+    }
+    return write_dataset(out, clips)
 
 
 @pytest.fixture(scope="module")
@@ -60,13 +68,9 @@ def test_the_steps_depend_neither_on_the_clips_nor_on_the_epochs(clips, tmp_path
 
 @pytest.mark.slow
 def test_local_shards_need_no_done_file_as_in_training(tmp_path):
-    clips = {
-        split: [gradient_clip(f"{split}{i}", seed=i, label=i % 3) for i in range(12)] for split in ("train", "val")
-    }
-    data = write_dataset(tmp_path / "data", clips)
-    config = gb.recipes.small_cpu().with_settings({"batch_size": 4})
+    data = write_clips(tmp_path / "data")
     assert not [*tmp_path.rglob("done.json")]
-    assert gb.fit(data, config, method="uni:logmel", out=tmp_path / "run", compute=HERE, dry_run=True).seconds > 0
+    assert gb.fit(data, ON_CLIPS, method="uni:logmel", out=tmp_path / "run", compute=HERE, dry_run=True).seconds > 0
 
 
 def test_begun_work_counts_as_done_and_ends_with_the_same_bits(data, tmp_path):
@@ -145,3 +149,10 @@ def test_two_workers_must_end_with_the_same_parameters(data, tmp_path, ray_sessi
     with pytest.raises(gb.JobError, match=r"Unsynchronized: .*workers 0 and 1 have different values of encoders\.a"):
         gb.compare(data, CONFIG, methods=["online", f"{FAULTY}:Unsynchronized"], out=tmp_path / "out", **options)
     assert contents(tmp_path) == {}
+
+
+@pytest.mark.release
+def test_ray_data_may_read_the_clips(tmp_path, ray_session):
+    options = {"method": "uni:logmel", "compute": gb.ComputeConfig(ingest="ray"), "dry_run": True}
+    (row,) = gb.fit(write_clips(tmp_path / "data"), ON_CLIPS, out=tmp_path / "run", **options).methods
+    assert 0 < row.waiting_fraction < 1
