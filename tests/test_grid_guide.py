@@ -70,7 +70,7 @@ def test_the_noise_has_its_level(snr_db):
     assert 10 * np.log10(speech_fraction / (1 - speech_fraction)) == pytest.approx(snr_db, abs=0.2)
 
 
-@pytest.mark.slow
+@pytest.mark.release
 @pytest.mark.in_process
 @pytest.mark.usefixtures("download")
 def test_the_guide_leads_from_the_download_to_predictions_and_every_head_learns(tmp_path, monkeypatch, capsys):

@@ -141,6 +141,7 @@ def test_named_groups_count_also_if_most_have_one_clip():
     assert (score.groups, score.unlike) == (101, None)
 
 
+@pytest.mark.release
 @pytest.mark.usefixtures("short_epochs")
 def test_the_flag_that_is_advised_for_linked_class_folders_works(capsys):
     write_tree(".png")
@@ -305,6 +306,7 @@ def test_a_rare_class_that_is_never_found_is_named_once_and_in_the_log_of_progra
     assert missed in caplog.text
 
 
+@pytest.mark.release
 @pytest.mark.usefixtures("short_epochs")
 def test_the_advised_number_of_frames_replaces_the_embeddings_but_not_those_of_the_user(tiny, capsys):
     for number, (split, label, _) in enumerate(CLIPS[::2]):

@@ -49,6 +49,7 @@ def stored_levels(data, name):
     return next(row["values"][::3] for row in rows if row["clip_id"] == "class0/a.mp4")
 
 
+@pytest.mark.release
 def test_an_embedding_gets_the_frames_that_it_asks_for_or_an_error(encoders, caplog):
     for at, name in enumerate("abcdefgh"):
         frames = {i: np.full((32, 32, 3), 20 + 10 * i + 3 * at, np.uint8) for i in range(20)}
@@ -93,6 +94,7 @@ def test_silent_copies_with_other_key_frames_are_near_duplicates_and_takes_are_s
     assert "fixed camera" in warnings["similar"]
 
 
+@pytest.mark.release
 def test_folders_of_frames_give_a_model_further_embeddings_and_a_table_with_their_rate(encoders):
     for at, name in enumerate("abcdefgh"):
         (folder := Path(f"media/class{at % 2}/{name}")).mkdir(parents=True)

@@ -91,6 +91,7 @@ def write_muted(path, label, at=0):
     return write_media(Path(path), pts_s=steady(0.6), image=lambda _: image, waveform=np.zeros(9600))
 
 
+@pytest.mark.release
 def test_new_files_are_scored_and_muted_ones_predicted_without_audio(capsys):
     write_tree(".mkv")
     made = gblend.auto("my clips", out="made", compare=False)

@@ -55,6 +55,7 @@ def test_pooling_in_onnx_gives_the_means_of_pytorch(cells):
     torch.testing.assert_close(average_pool(x, cells), F.adaptive_avg_pool3d(x, cells))
 
 
+@pytest.mark.release
 @pytest.mark.parametrize(
     "changes",
     [

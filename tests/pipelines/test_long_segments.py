@@ -52,7 +52,7 @@ def test_the_official_durations_pass_the_limits(guide):
         assert 4 * DECODE_S_PER_S * seconds < limits.max_decode_s, "also on a core that is four times as slow"
 
 
-@pytest.mark.slow
+@pytest.mark.release
 def test_the_longest_segment_is_stored_within_the_limit_of_memory(guide, tmp_path):
     """Every frame differs, so that each takes its own memory."""
     times = np.arange(300 * 30) / 30

@@ -79,7 +79,7 @@ def run_tests(commit=PREVIOUS_RELEASE, *pytest_arguments):
         (code / "tests/test_site.py").unlink(missing_ok=True)
         for file in code.glob("tests/**/test_*.py"):
             file.write_text(only_documented(file.read_text(), documented))
-        quick = ["-n", "2", "-m", "not slow", "--continue-on-collection-errors", "-o", "testpaths=tests"]
+        quick = ["-n", "2", "-m", "not (slow or release)", "--continue-on-collection-errors", "-o", "testpaths=tests"]
         return subprocess.run(
             [sys.executable, "-m", "pytest", *quick, *pytest_arguments], check=False, **options
         ).returncode

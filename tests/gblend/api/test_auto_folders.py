@@ -48,6 +48,7 @@ def test_direction_the_edge_of_a_tall_frame_and_a_short_event_are_learned(rng):
     assert gb.auto("media", out="made").scores[0].value >= 11 / 12
 
 
+@pytest.mark.release
 def test_a_length_that_tells_the_class_is_named_and_hidden_from_the_model(rng):
     def write(path, seconds, has_call):
         noise = rng.normal(0, rng.uniform(0.02, 0.05), 16_000 * seconds).astype(np.float32)

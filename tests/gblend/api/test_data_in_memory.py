@@ -36,7 +36,7 @@ def test_arrays_are_compared_in_two_statements(data, tmp_path):
     assert min(run.scores["test"] for run in comparison.runs) > 0.7
 
 
-@pytest.mark.slow
+@pytest.mark.release
 def test_auto_takes_the_dataset(data, tmp_path, monkeypatch):
     monkeypatch.setattr("gblend.api.auto.features", lambda: CONFIG)  # tests/jobs/test_auto.py trains the whole recipe.
     result = gb.auto(data, out=tmp_path)

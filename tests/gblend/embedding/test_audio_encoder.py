@@ -93,6 +93,7 @@ def test_a_model_without_weights_that_its_features_need_is_refused(tmp_path):
         load(folder)
 
 
+@pytest.mark.release
 def test_the_documented_encoder_of_speech_has_one_checksum(need_hub):
     need_hub("facebook/wav2vec2-base-960h")
     name = "transformers:facebook/wav2vec2-base-960h"

@@ -43,7 +43,7 @@ def test_a_spectrogram_shows_when_and_how_high_a_tone_is():
     assert image[:, :100].max() == image.min()
 
 
-@pytest.mark.slow
+@pytest.mark.release
 def test_noise_with_many_tasks_classes_and_long_names_stays_below_5_mb(tmp_path):
     rng = np.random.default_rng(0)
     noise = StoredClip(rgb=[(255 * rng.integers(0, 2, 112 * 160 * 3, np.uint8)).tobytes()] * 4, height=112, width=160)

@@ -55,6 +55,7 @@ def config_with(folder, **settings):
     return replace(config, model=replace(config.model, encoders=encoders))
 
 
+@pytest.mark.release
 def test_a_stopped_run_continues_with_the_same_bits(data, folder, tmp_path):
     config = config_with(folder, trained="all")
 

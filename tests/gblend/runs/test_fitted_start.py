@@ -104,6 +104,7 @@ def test_random_heads_are_never_kept_and_neither_are_fitted_ones_that_training_m
     assert result_of(tmp_path / "b").kept_epoch is None
 
 
+@pytest.mark.release
 @pytest.mark.parametrize("patience", [0, 1])
 def test_a_run_that_keeps_epoch_0_resumes_to_the_bit(vectors, tmp_path, patience):
     config = SPOILED.with_settings({"patience": patience, "batch_size": 60, "missing": "zero"})

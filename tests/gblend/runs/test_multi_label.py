@@ -46,6 +46,7 @@ def test_the_gradient_of_a_logit_is_probability_minus_label_for_both_kinds_of_ta
         assert logits.grad[0, :2].tolist() == pytest.approx([probability, probability - 1])
 
 
+@pytest.mark.release
 @pytest.mark.parametrize(
     "config",
     [
@@ -61,7 +62,6 @@ def test_the_gradient_of_a_logit_is_probability_minus_label_for_both_kinds_of_ta
         ),
     ],
 )
-@pytest.mark.slow
 def test_every_recipe_and_optimizer_learns(data, tmp_path, config):
     result = train(data, tmp_path, config)
     assert result.primary_score("val").value > 0.4

@@ -89,6 +89,7 @@ def test_probes_on_other_workers_give_the_same_bits_and_load_no_weights(folder, 
     assert_same_files(tmp_path / "spread", tmp_path / "shared", but=("config.json",))
 
 
+@pytest.mark.release
 def test_a_stopped_run_continues_with_the_same_bits(folder, tmp_path):
     def run(name: str) -> None:
         compute = ComputeConfig(checkpoint_every=1)
@@ -116,6 +117,7 @@ def test_a_finished_run_opens_without_the_files_of_its_encoder(folder, tmp_path,
     )
 
 
+@pytest.mark.release
 def test_the_network_can_be_exported_as_onnx(folder, tmp_path):
     noisy = write_noisy(tmp_path / "noisy")
     run = train_on(noisy, tmp_path / "run", "uni:rgb", config_with(folder, replace(CONFIG, epochs=1)))

@@ -98,6 +98,7 @@ def test_spread_probes_start_one_super_epoch_early_and_give_the_same_bits(tmp_pa
     assert_same_files(tmp_path / "run", stale, but=("config.json",))
 
 
+@pytest.mark.release
 def test_stopped_run_may_resume_with_another_kind_of_probes(tmp_path, stale):
     probes = itertools.cycle(("spread", "shared", "sequential"))
     stops = stop_repeatedly(lambda: train_run(tmp_path / "run", config_of(next(probes)), every=1))

@@ -111,6 +111,7 @@ def test_with_a_multilabel_task_the_mean_metric_of_the_tasks_is_reported(tmp_pat
     }
 
 
+@pytest.mark.release
 @pytest.mark.parametrize("tasks", [(EVENT,), (SOME, SOME_EVENTS)], ids=["several labels", "partly labelled tasks"])
 def test_every_method_runs_to_its_end(tmp_path, tasks):
     methods = ["online", "uncertainty", "early-stop", "pretrain", "offline", "ensemble+naive", "dropout", "tracked"]

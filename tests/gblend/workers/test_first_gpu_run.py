@@ -26,7 +26,7 @@ def data(tmp_path_factory):
     return gb.preprocess(clips, out=root / "data", modalities=["rgb"], rgb=RgbSpec(fps=8, short_side_px=32)).path
 
 
-@pytest.mark.slow
+@pytest.mark.release
 def test_a_small_dev_shm_gets_fewer_loaders_which_leave_no_semaphore(data, tmp_path):
     """A batch has up to 5 x 4 x 32 x 32 x 3 bytes, and half of 560 KiB has room for four."""
     mounted = ["unshare", "-rm", "sh", "-ec", 'mount -t tmpfs -o size=560k shm /dev/shm; "$@"', "-"]

@@ -8,7 +8,7 @@ from gblend.pipelines.annotations import table_files
 from tests.support.paths import ROOT
 
 
-@pytest.mark.slow
+@pytest.mark.release
 def test_the_benchmark_prints_its_stages_and_whether_the_limits_are_met():
     command = [sys.executable, "-m", "benchmarks.speed.manifest", "--rows", "20000", "--reader-rows", "30"]
     done = subprocess.run(command, cwd=ROOT, stdout=subprocess.PIPE, check=True, text=True)

@@ -146,6 +146,7 @@ def fixture_files():
     return [name for name in json.loads(FIXTURES.read_text())["files"] if not name.startswith("broken/")]
 
 
+@pytest.mark.release
 @pytest.mark.parametrize("name", fixture_files())
 def test_real_files_give_the_same_clips_together_and_alone(media_fixtures, name):
     path = media_fixtures / "videos" / name

@@ -88,8 +88,8 @@ def test_skipping_changes_no_frame(tmp_path, work, kind, name, is_variable):
     assert bool(work.in_full) == (kind in ("h264-refresh", "mpeg4"))
 
 
+@pytest.mark.release
 @pytest.mark.parametrize("path", FIXTURES, ids=lambda path: path.name)
-@pytest.mark.slow
 def test_skipping_changes_no_frame_of_real_files(path):
     for request in ({"rgb": RgbSpec(fps=0.7, short_side_px=32)}, REQUESTS[3]):
         assert_same_as_full_decoding(path, request)

@@ -240,7 +240,7 @@ FILES = (
 )
 
 
-@pytest.mark.slow
+@pytest.mark.release
 @pytest.mark.parametrize("name", FILES)
 def test_real_files_give_the_same_frames(name, monkeypatch):
     assert_nothing_changes(EXPECTED.parent / "videos" / name, monkeypatch, fps=4.0)
