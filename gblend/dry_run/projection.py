@@ -57,10 +57,13 @@ class Projection:
         if self.method.has_solver:
             solving_s = (self._sum("training") - self._inner_s(("training",))) / EPOCHS
             epoch_s += solving_s * (len(self.data.train) / len(self.sample.train) - 1)
-        splits = ["val"] if self.config.patience else []
-        more = _measured_clips(self.data, splits) / _measured_clips(self.sample, splits)
-        measurement_s = more * min(self.seconds["training", "measurement"])
-        return self.config.epochs * epoch_s + (self.config.epochs + 1) * measurement_s
+        config = self.config
+        splits = ["val"] if config.patience else []
+        clip_s = min(self.seconds["training", "measurement"]) / _measured_clips(self.sample, splits)
+        clips = (config.epochs + 1) * _measured_clips(self.data, splits)
+        if config.model.has_fitted_start and config.keep_epoch_0 == "if-better" and not config.patience:
+            clips += 2 * len(self.data.splits.get("val", ()))  # It chooses between epoch 0 and the last one.
+        return config.epochs * epoch_s + clips * clip_s
 
     def _probes_s(self) -> float:
         blend = self.config.blend
