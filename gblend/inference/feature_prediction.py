@@ -175,6 +175,8 @@ def _fitted(clip: FeatureClip, specs: Specs) -> FeatureClip:
     for name, values in tensors.items():
         if values.size == values.shape[-1] and values.ndim <= 2 and len(specs[name].shape) <= 2:
             tensors[name] = values.reshape(*[1] * (len(specs[name].shape) - 1), -1)
+        elif specs[name].shape == (values.size,):  # Up to 0.9.0, runs trained on flattened tensors of Ray Data.
+            tensors[name] = values.reshape(-1)
         if problem := _misfit(name, tensors[name].shape, specs[name]):
             return FeatureClip(name=clip.name, failure=ClipFailure.from_error(UnreadableError(problem)))
     return replace(clip, tensors=tensors)

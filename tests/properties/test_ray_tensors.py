@@ -51,14 +51,17 @@ def test_the_parts_of_a_table_keep_their_tensors(tmp_path_factory, lengths, step
 
 
 @pytest.mark.in_process
-def test_a_model_learns_from_tensors_and_predicts_them(tmp_path):
+@pytest.mark.parametrize("shape", [(7, 11), (77,)], ids=["today", "flattened as in 0.9.0"])
+def test_a_model_learns_from_tensors_and_predicts_them(tmp_path, shape):
     labels = np.arange(24) % 2
     pose = np.random.default_rng(0).normal(3 * labels[:, None, None], size=(24, 7, 11))
     block = BlockAccessor.batch_to_block({"id": np.arange(24), "label": labels, "pose": pose})
     table = tmp_path / "train.parquet"
-    pq.write_table(block, table)
+    stored = BlockAccessor.batch_to_block({"id": np.arange(24), "label": labels, "pose": pose.reshape(24, *shape)})
+    pq.write_table(stored, table)
     data = gb.preprocess(gb.Manifest.from_table(table, videos=table, val=0.2), out=tmp_path / "data")
-    assert gb.ClipDataset(data, modalities=["pose"])[0]["inputs"]["pose"].shape == (7, 11)
+    assert gb.ClipDataset(data, modalities=["pose"])[0]["inputs"]["pose"].shape == shape
     with gb.fit(data, "features", method="linear", out=tmp_path / "run", compute=HERE) as run:
+        pq.write_table(block, table)
         for form in (table, block, block.to_pandas(), [{"pose": each} for each in pose]):
             assert [int(each.label) for each in run.predict(form)] == labels.tolist()
