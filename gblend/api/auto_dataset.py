@@ -7,6 +7,8 @@ from dataclasses import asdict, replace
 from functools import partial
 from typing import Any
 
+import pyarrow as pa
+
 from gblend.api.dataset import Dataset, Device
 from gblend.api.embedding import with_absolute_folder
 from gblend.api.manifest import Manifest
@@ -87,13 +89,14 @@ def read_source(
             "in memory, pass gblend.Dataset.from_arrays(...)"
         )
     root = path_text(media.url or root_of_table(path or ""))
-    words = ["manifest", "csv", "--annotations", path or "TABLE", "--videos", root, *flags]
-    if file and _takes_named_splits(source, file):
-        options["test"] = 0.0  # A draw would replace these splits.
-    words += ["--val", f"{val}", "--test", f"{options['test']}"]
+    words = ["manifest", "csv", "--annotations", path or "TABLE", "--videos", root, *flags, "--val", f"{val}"]
     try:
         with muted(Manifest.__module__):
-            return Manifest.from_table(source, videos=root, **options), words
+            if file and _takes_named_splits(source, file):
+                named = Manifest.from_table(source, videos=root, **{**options, "test": 0.0})
+                if not _shares_videos(named.table):  # Training would refuse these splits.
+                    return named, [*words, "--test", "0.0"]
+            return Manifest.from_table(source, videos=root, **options), [*words, "--test", f"{FRACTION}"]
     except BadRowsError as error:
         raise InputError(f"{error}; --bad-rows is a flag of `{shlex.join(['gblend', *words])}`") from error
 
@@ -105,6 +108,12 @@ def _takes_named_splits(source: Any, file: str) -> bool:
         return False
     has_drawn = earlier_splits(absolute(file), {"val": FRACTION, "test": FRACTION})
     return not has_drawn and names_divide(find_tables([*map(path_text, tables)]))
+
+
+def _shares_videos(clips: pa.Table) -> bool:
+    """Whether a file has clips in train and in another split."""
+    pairs = set(zip(clips["uri"].to_pylist(), clips["split"].to_pylist(), strict=True))
+    return any(split != "train" and (uri, "train") in pairs for uri, split in pairs)
 
 
 def list_clips(source: Any, media: MediaRoot, *, groups: str, out: str) -> Manifest:

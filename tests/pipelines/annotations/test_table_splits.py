@@ -77,3 +77,13 @@ def test_auto_keeps_the_splits_that_an_earlier_release_has_drawn(lines):
     again = list_clips(tables, MediaRoot(url="media"), groups="", out=".")
     assert again.table["split"] == drawn.table["split"]
     assert any("train gets clips of" in line for line in lines)
+
+
+def test_auto_draws_whole_videos_if_the_named_splits_share_them(lines):
+    (table,) = write_tables("train.csv")
+    clips = pd.read_csv(table)
+    for start_s, name in enumerate(["train.csv", "test.csv"]):
+        clips.assign(start_s=start_s, end_s=start_s + 1).to_csv(name, index=False)
+    drawn = list_clips(["train.csv", "test.csv"], MediaRoot(url="media"), groups="", out=".").table.to_pandas()
+    assert (set(drawn.groupby("uri").split.nunique()), drawn.split.nunique()) == ({1}, 3)
+    assert any("train gets clips of" in line for line in lines)
