@@ -21,6 +21,9 @@ from gblend.training.forward_pass import MEASURE_BATCH
 
 MIN_TIMED_STEPS = 10
 
+MAX_LOADERS = 32
+"""More loaders of a worker add no steps, so that a dry run stays short on a large cluster."""
+
 Reading = Literal["memory", "disk", "copies", "ranges"]
 """Where the real job gets its clips after the first epoch."""
 
@@ -42,8 +45,13 @@ def count_clips(steps: int, *, of_clips: int, batch_size: int) -> int:
     >>> [count_clips(10, of_clips=clips, batch_size=16) for clips in (1600, 1601, 1599)]
     [160, 161, 159]
     """
-    clips = steps * of_clips / steps_per_epoch(of_clips, batch_size)
-    return math.ceil(clips) if clips > steps * batch_size else math.floor(clips)
+    real_steps = steps_per_epoch(of_clips, batch_size)
+    if real_steps <= steps:
+        return of_clips
+    surplus = of_clips - real_steps * batch_size
+    # Half a batch more or less would change the number of steps.
+    kept = min(math.ceil(abs(surplus) * steps / real_steps), (batch_size - 1) // 2)
+    return steps * batch_size + (kept if surplus > 0 else -kept)
 
 
 def reading_of(data: RunData) -> Reading:

@@ -12,7 +12,7 @@ import torch
 from gblend.data.stored_clip_dataset import StoredClipDataset
 from gblend.dry_run.estimate import MethodEstimate
 from gblend.dry_run.projection import Projection
-from gblend.dry_run.sample import Reading, count_clips, count_steps, reading_of, sample_data, start_reading
+from gblend.dry_run.sample import MAX_LOADERS, Reading, count_clips, count_steps, reading_of, sample_data, start_reading
 from gblend.dry_run.short_run import SETUP, ShortRunner, StepTimer
 from gblend.errors import JobError
 from gblend.methods import find_method
@@ -77,7 +77,7 @@ class DryRunTask(TrainRun):
         method = find_method(self.run.spec.method)
         config = method.configure(with_own_settings(self.run.spec.method, real.config))
         reading = reading_of(real.data)
-        loaders = distributed.broadcast_int(process.count_loaders(), device=real.device)
+        loaders = distributed.broadcast_int(min(process.count_loaders(), MAX_LOADERS), device=real.device)
         steps = count_steps(loaders)
         clips = count_clips(steps, of_clips=len(real.data.train), batch_size=config.batch_size)
         if isinstance(method, Linear):

@@ -98,6 +98,13 @@ def test_a_sample_has_the_batch_sizes_of_a_long_epoch(seed):
     assert set(batch_sizes(sampled, batch_size)) == set(batch_sizes(clips, batch_size))
 
 
+@pytest.mark.parametrize("batch_size", [1, 2, 3, 4, 16, 48])
+def test_no_batch_of_a_sample_is_too_small_for_the_workers_of_the_real_run(batch_size):
+    for clips in range(2, 1100):
+        sampled = count_clips(11, of_clips=clips, batch_size=batch_size)
+        assert min(batch_sizes(sampled, batch_size)) >= min(batch_sizes(clips, batch_size)), clips
+
+
 @pytest.mark.parametrize(("reading", "repeats"), [("memory", True), ("ranges", True), ("disk", False)])
 def test_a_sample_spans_the_dataset_and_repeats_no_clips_that_only_it_would_find_cached(reading, repeats, tmp_path):
     data = gb.load_run_data(write_data(tmp_path, 3000), gb.recipes.features(), LoaderSettings())
