@@ -161,7 +161,11 @@ def write_clip(recording: Recording, path: Path) -> None:
     with av.open(str(part), "w", format="mp4") as container:
         # One key frame per second makes seeking fast. There is one thread, because each core plays episodes of its own.
         video: Any = container.add_stream("libx264", rate=FPS, options={"preset": "ultrafast", "crf": "20", "g": "30"})
-        video.width, video.height, video.pix_fmt, video.thread_count = width, height, "yuv420p", 1
+        encoder = video.codec_context
+        encoder.width = width
+        encoder.height = height
+        encoder.pix_fmt = "yuv420p"
+        encoder.thread_count = 1
         audio: Any = container.add_stream(
             "aac", rate=AAC_HZ, options={"aac_coder": "fast"}, layout="mono", bit_rate=96_000
         )

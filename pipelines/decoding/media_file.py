@@ -140,7 +140,7 @@ class MediaFile:
             if stream.codec_context is None:
                 continue  # FFmpeg has no decoder.
             threads = self._threads if stream.type == "video" else 1
-            stream.thread_type = "FRAME" if threads > 1 else "NONE"
+            stream.codec_context.thread_type = "FRAME" if threads > 1 else "NONE"
             stream.codec_context.thread_count = threads
             if stream.type == "audio":
                 self._unmixable[stream.index] = unmixable_channels(stream.codec_context)
