@@ -90,6 +90,7 @@ def test_a_live_job_is_named_and_a_killed_one_blocks_nothing(tmp_path, start_job
 def test_sigterm_ends_a_script_and_removes_its_claim(tmp_path, start_jobs):
     (job,), _ = start_jobs(tmp_path)
     job.terminate()
+    job.stdin.close()  # If the signal comes just before the script's read, Python handles it only after that.
     assert (job.wait(), os.listdir(tmp_path)) == (143, [])
 
 
