@@ -26,7 +26,7 @@ from ray.util.scheduling_strategies import NodeAffinitySchedulingStrategy
 from gblend.config import ComputeConfig
 from gblend.process.durations import LINE_EVERY_S, Report, Timer
 from gblend.process.termination import exit_after, is_stop_requested, request_stop
-from gblend.workers.resources import wait_text
+from gblend.workers.resources import this_node, wait_text
 from gblend.workers.restarts import TaskError, failure_kind
 from gblend.workers.task_expectations import KnownDatasets
 from gblend.workers.worker import error_text
@@ -104,14 +104,22 @@ class PickledQueue(Queue):
 
 def start_on_this_node(actor: type, *, threads: int) -> Any:
     """Start an actor that needs no CPU and lives as long as the node of this process, even if other nodes are lost."""
-    this_node = NodeAffinitySchedulingStrategy(ray.get_runtime_context().get_node_id(), soft=False)
-    return ray.remote(actor).options(num_cpus=0, max_concurrency=threads, scheduling_strategy=this_node).remote()
+    return ray.remote(actor).options(max_concurrency=threads, **_on_this_node()).remote()
 
 
 def queue_on_this_node() -> Queue:
     """Return a queue that lives as long as the node of this process."""
-    this_node = NodeAffinitySchedulingStrategy(ray.get_runtime_context().get_node_id(), soft=False)
-    return PickledQueue(actor_options={"num_cpus": 0, "scheduling_strategy": this_node})
+    return PickledQueue(actor_options=_on_this_node())
+
+
+def _on_this_node() -> dict[str, Any]:
+    """Return the options of such an actor.
+
+    Ray 2.55 asks a random node to schedule an actor without resources, even one whose loss it has not noticed yet, and
+    then declares the actor dead. With a byte of memory, it asks the owner's node.
+    """
+    here = NodeAffinitySchedulingStrategy(ray.get_runtime_context().get_node_id(), soft=False)
+    return {"num_cpus": 0, "memory": 1 if this_node().get("memory") else None, "scheduling_strategy": here}
 
 
 @dataclass(frozen=True, kw_only=True, slots=True)

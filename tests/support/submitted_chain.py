@@ -42,6 +42,24 @@ OUTPUTS = {"preprocess": "data", "train": "run", "tune": "search", "predict": "p
 LIMIT_S = 1800
 """A job that takes longer hangs."""
 
+AFTER_A_LOSS = """
+import pathlib, sys, time, ray
+from gblend.workers.session import connect
+from gblend.workers.worker_log import start_on_this_node
+
+class Relay:
+    def ping(self):
+        return 1
+
+with connect():
+    marker = pathlib.Path(sys.argv[1])
+    marker.touch()
+    while marker.exists():
+        time.sleep(0.01)
+    relays = [start_on_this_node(Relay, threads=1) for _ in range(8)]
+    print("started:", sum(ray.get([relay.ping.remote() for relay in relays])))
+"""
+
 
 def wait_for_nodes(cluster: JobServer) -> None:
     """The job server responds before the nodes have started, and then waits only seconds for them."""
@@ -105,6 +123,18 @@ def check_result(job: str, out: Path, logged: str) -> None:
         assert [row["label"] for row in rows] == [Path(row["file"]).parent.name for row in rows]
 
 
+def start_relays_after_a_loss(cluster: JobServer, marker: Path) -> None:
+    """A new group starts before Ray notices a lost node. If Ray 2.55 asked random nodes, one of eight would die."""
+    wait_for_nodes(cluster)
+    client = cluster.submit("-c", AFTER_A_LOSS, str(marker), stdout=subprocess.PIPE)
+    while client.poll() is None and not marker.exists():
+        time.sleep(0.1)
+    cluster.replace_node()
+    marker.unlink(missing_ok=True)
+    logged, _ = client.communicate(timeout=LIMIT_S)
+    assert "started: 8" in logged, logged
+
+
 def run_jobs(directory: Path, jobs: Sequence[str]) -> None:
     """Write videos unless the directory has them, and run the jobs on one cluster."""
     if not (directory / "clips.parquet").exists():
@@ -115,6 +145,7 @@ def run_jobs(directory: Path, jobs: Sequence[str]) -> None:
         wait_for_nodes(cluster)
         for job in jobs:
             check_result(job, directory / OUTPUTS[job], run_job(cluster, job, directory))
+        start_relays_after_a_loss(cluster, directory / "connected")
     print(f"on a cluster of Ray {version('ray')}, these jobs work: {', '.join(jobs)}")
 
 
