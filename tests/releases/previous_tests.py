@@ -18,7 +18,7 @@ from pathlib import Path
 
 from tests.support.paths import ROOT
 
-PREVIOUS_RELEASE = "a781359"
+PREVIOUS_RELEASE = "c21ef0d"
 
 PACKAGES = ("gblend", "jobs", "pipelines", "schemas")
 
