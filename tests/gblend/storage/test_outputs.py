@@ -128,7 +128,7 @@ def test_an_old_claim_of_another_machine_costs_no_wait(tmp_path, caplog):
 
 
 ON_ANOTHER_MACHINE = """
-import signal, socket, sys, time
+import select, signal, socket, sys, time
 from gblend.errors import JobError
 from gblend.storage import outputs
 
@@ -139,7 +139,8 @@ outputs.HEARTBEAT_S, outputs.SILENT_S = 0.05, float(sys.argv[3])
 try:
     with outputs.claim_output(sys.argv[1]):
         print("works", flush=True)
-        sys.stdin.readline()
+        while not select.select([sys.stdin], [], [], 0.05)[0]:  # A signal just before a read would not end it.
+            pass
 except JobError as error:
     print(error)
 """
