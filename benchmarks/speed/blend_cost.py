@@ -12,7 +12,8 @@ every epoch, as naive training is, and probes at their end. The last line has th
 The script makes shards with clips of 2 s: textured frames (JPEG), flow and log-mel. Models, windows and optimizer are
 those of the recipe small-cpu. Everything runs in one process on one thread. Every training is compared with the mean of
 the naive trainings just before and after it, and the median of these ratios counts. Each random window that is cut from
-a clip for training counts as one decode, for any number of models and modalities.
+a clip for training counts as one decode, for any number of models and modalities. Precise BatchNorm is off: it reads a
+fixed number of batches for each model and epoch, which would be most of these few clips.
 """
 
 import argparse
@@ -146,7 +147,7 @@ def train(method: str, data: RunData, config: TrainConfig) -> Cost:
 
 def settings(modalities: tuple[Any, ...], epochs: int, **blend: Any) -> TrainConfig:
     """Return the recipe small-cpu with one super-epoch and other settings of ``blend``."""
-    base = small_cpu()
+    base = small_cpu().with_settings({"precise_bn_iters": 0})
     one_super_epoch = replace(base.blend, first_epochs=epochs, **{**PAPER, **blend})
     return replace(base, modalities=modalities, epochs=epochs, blend=one_super_epoch)
 
