@@ -59,7 +59,8 @@ def preprocessed(job_server, root) -> str:
     for split, count in (("train", 6), ("val", 1), ("test", 1)):
         for label in ("a", "b"):
             for number in range(count):
-                ordinary_clip(root / "videos" / split / label / f"{number}.mp4")
+                # Equal files would be one group, which leaves no holdout set.
+                ordinary_clip(root / "videos" / split / label / f"{number}.mp4", hz=440.0 + 50 * number)
     clips = manifest["folder"](flags=ManifestPaths(videos=str(root / "videos"), out=str(root / "clips.parquet"))).path
     line = f"--manifest {clips} --videos {root}/videos --out {root}/data --modalities rgb logmel --rgb.short-side-px 36"
     ended = job_server.ended("-c", WHERE, f"{job_server.address}/api/data/datasets/", *line.split())
