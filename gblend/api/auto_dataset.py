@@ -90,15 +90,20 @@ def read_source(
         )
     root = path_text(media.url or root_of_table(path or ""))
     words = ["manifest", "csv", "--annotations", path or "TABLE", "--videos", root, *flags, "--val", f"{val}"]
-    try:
-        with muted(Manifest.__module__):
-            if file and _takes_named_splits(source, file):
-                named = Manifest.from_table(source, videos=root, **{**options, "test": 0.0})
-                if not _shares_videos(named.table):  # Training would refuse these splits.
-                    return named, [*words, "--test", "0.0"]
-            return Manifest.from_table(source, videos=root, **options), [*words, "--test", f"{FRACTION}"]
-    except BadRowsError as error:
-        raise InputError(f"{error}; --bad-rows is a flag of `{shlex.join(['gblend', *words])}`") from error
+
+    def read_table(test: float) -> tuple[Manifest, list[str]]:
+        command = [*words, "--test", f"{test}"]
+        try:
+            with muted(Manifest.__module__):
+                return Manifest.from_table(source, videos=root, **{**options, "test": test}), command
+        except BadRowsError as error:
+            raise InputError(f"{error}; --bad-rows is a flag of `{shlex.join(['gblend', *command])}`") from error
+
+    if file and _takes_named_splits(source, file):
+        named, command = read_table(test=0.0)  # A draw would replace the named splits.
+        if not _shares_videos(named.table):  # Training would refuse them.
+            return named, command
+    return read_table(test=FRACTION)
 
 
 def _takes_named_splits(source: Any, file: str) -> bool:

@@ -1,5 +1,6 @@
 """The names of tables give their splits."""
 
+import shlex
 from pathlib import Path
 
 import pandas as pd
@@ -7,6 +8,7 @@ import pytest
 
 import gblend as gb
 from gblend.api.auto_dataset import list_clips, read_source
+from gblend.jobs.cli import main
 from gblend.pipelines.media.root import MediaRoot
 
 
@@ -87,3 +89,16 @@ def test_auto_draws_whole_videos_if_the_named_splits_share_them(lines):
     drawn = list_clips(["train.csv", "test.csv"], MediaRoot(url="media"), groups="", out=".").table.to_pandas()
     assert (set(drawn.groupby("uri").split.nunique()), drawn.split.nunique()) == ({1}, 3)
     assert any("train gets clips of" in line for line in lines)
+
+
+@pytest.mark.parametrize("names", [("train.csv", "test.csv"), ("birds.csv", "frogs.csv")])
+def test_the_command_that_auto_advises_for_bad_rows_gives_the_splits_of_auto(names):
+    write_tables(*names, start_s=0)
+    expected, _ = read_source("*.csv", MediaRoot(url="media"), groups="", file="good.parquet")
+    with open(names[0], "a") as file:
+        file.write("late.wav,x,here,soon\n")
+    with pytest.raises(gb.InputError, match="--bad-rows is a flag of") as refusal:
+        read_source("*.csv", MediaRoot(url="media"), groups="", file="advised.parquet")
+    _, *words = shlex.split(str(refusal.value).split("`")[-2])
+    assert main([*words, "--bad-rows", "report"]) == 0
+    assert pd.read_parquet("advised.parquet").split.tolist() == expected.table["split"].to_pylist()
