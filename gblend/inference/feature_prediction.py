@@ -43,6 +43,7 @@ class FeatureClip:
     name: str
     tensors: Mapping[str, np.ndarray] = field(default_factory=dict)
     failure: ClipFailure | None = None
+    notes: tuple[str, ...] = ()
 
 
 def clips_of_arrays(features: Mapping[str, Any], specs: Specs, *, others: Sequence[str] = ()) -> list[FeatureClip]:
@@ -163,23 +164,25 @@ def predict_features(clips: Iterable[FeatureClip], model: LoadedModel) -> Iterat
                 heads,
                 trained,
                 file=clip.name,
-                note="; ".join(filter(None, [needed, long])),
-                note_kinds={"long-clip": bool(long), "needs-modality": bool(needed)},
+                note="; ".join(filter(None, [*clip.notes, needed, long])),
+                note_kinds={"long-clip": bool(long), "needs-modality": bool(needed), "repaired": bool(clip.notes)},
             )
 
 
 def _fitted(clip: FeatureClip, specs: Specs) -> FeatureClip:
     """Return a clip with the tensors that a model reads, or with a failure if one has another shape."""
     tensors = {name: values for name, values in clip.tensors.items() if name in specs}
+    notes = []
     # A table cannot tell a vector from a sequence of one step.
     for name, values in tensors.items():
         if values.size == values.shape[-1] and values.ndim <= 2 and len(specs[name].shape) <= 2:
             tensors[name] = values.reshape(*[1] * (len(specs[name].shape) - 1), -1)
         elif specs[name].shape == (values.size,):  # Up to 0.9.0, runs trained on flattened tensors of Ray Data.
             tensors[name] = values.reshape(-1)
+            notes.append(f"{name} of shape {values.shape} was flattened, because the run reads a vector")
         if problem := _misfit(name, tensors[name].shape, specs[name]):
             return FeatureClip(name=clip.name, failure=ClipFailure.from_error(UnreadableError(problem)))
-    return replace(clip, tensors=tensors)
+    return replace(clip, tensors=tensors, notes=tuple(notes))
 
 
 def _misfit(name: str, shape: tuple[int, ...], spec: TensorSpec) -> str:

@@ -64,4 +64,6 @@ def test_a_model_learns_from_tensors_and_predicts_them(tmp_path, shape):
     with gb.fit(data, "features", method="linear", out=tmp_path / "run", compute=HERE) as run:
         pq.write_table(block, table)
         for form in (table, block, block.to_pandas(), [{"pose": each} for each in pose]):
-            assert [int(each.label) for each in run.predict(form)] == labels.tolist()
+            predictions = run.predict(form)
+            assert [int(each.label) for each in predictions] == labels.tolist()
+            assert {"pose of shape (7, 11) was flattened" in each.note for each in predictions} == {shape == (77,)}
