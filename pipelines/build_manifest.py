@@ -42,6 +42,10 @@ from gblend.schemas.tables import ANNOTATED_LENGTH, AUDIO_REPLACES, AUDIO_URI, F
 from gblend.schemas.task import Task
 
 
+class ConflictingRowsError(InputError):
+    """Two rows have one clip id, and different contents."""
+
+
 def find_conflicts(
     annotations: Annotations, uri: Any, clip_id: Any, repeats: np.ndarray, firsts: np.ndarray
 ) -> dict[int, BadRow]:
@@ -146,7 +150,7 @@ def build_manifest(
     release_memory()
     conflicts = find_conflicts(annotations, uri, clip_id, repeats, firsts)
     if conflicts and bad_rows == "refuse":
-        raise InputError(str(next(iter(conflicts.values()))))
+        raise ConflictingRowsError(str(next(iter(conflicts.values()))))
     unique = np.ones(table.num_rows, bool)
     unique[repeats] = False
     rates_hz, bad_rates = frame_rates(annotations, uri, unique & exists, media or MediaRoot())

@@ -3,6 +3,7 @@
 import logging
 import os
 import shlex
+from contextlib import suppress
 from dataclasses import asdict, replace
 from functools import partial
 from typing import Any
@@ -32,6 +33,7 @@ from gblend.pipelines.annotations.files import are_media
 from gblend.pipelines.annotations.notes import LeftOutNote, SplitNote
 from gblend.pipelines.annotations.table import BadRowsError
 from gblend.pipelines.annotations.table_splits import find_tables, names_divide
+from gblend.pipelines.build_manifest import ConflictingRowsError
 from gblend.pipelines.decoding.clip_types import SPARSE_LIMITS, DecodeLimits
 from gblend.pipelines.manifest import DrawnSplits, earlier_splits
 from gblend.pipelines.media.root import MediaRoot
@@ -100,9 +102,13 @@ def read_source(
             raise InputError(f"{error}; --bad-rows is a flag of `{shlex.join(['gblend', *command])}`") from error
 
     if file and _takes_named_splits(source, file):
-        named, command = read_table(test=0.0)  # A draw would replace the named splits.
-        if not _shares_videos(named.table):  # Training would refuse them.
-            return named, command
+        if exists(absolute(file)):  # A draw would replace the splits of earlier work for good.
+            return read_table(test=0.0)
+        # Named splits that share a clip or a video would be refused. Up to 0.9.0, such tables got drawn splits.
+        with suppress(ConflictingRowsError):
+            named, command = read_table(test=0.0)
+            if not _shares_videos(named.table):
+                return named, command
     return read_table(test=FRACTION)
 
 

@@ -102,3 +102,19 @@ def test_the_command_that_auto_advises_for_bad_rows_gives_the_splits_of_auto(nam
     _, *words = shlex.split(str(refusal.value).split("`")[-2])
     assert main([*words, "--bad-rows", "report"]) == 0
     assert pd.read_parquet("advised.parquet").split.tolist() == expected.table["split"].to_pylist()
+
+
+def test_auto_draws_if_the_named_splits_share_a_whole_clip(lines):
+    tables = write_tables("train.csv", "test.csv")
+    pd.read_csv("train.csv").head(1).to_csv("test.csv", mode="a", header=False, index=False)
+    drawn = list_clips(tables, MediaRoot(url="media"), groups="", out=".").table.to_pandas()
+    assert (len(drawn), drawn.uri.nunique()) == (20, 20)
+    assert any("train gets clips of" in line for line in lines)
+
+
+def test_auto_keeps_named_splits_that_share_a_video_only_later():
+    tables = write_tables("train.csv", "test.csv", start_s=0, end_s=1)
+    list_clips(tables, MediaRoot(url="media"), groups="", out=".")
+    added = pd.read_csv("train.csv").assign(origin="test.csv", start_s=1, end_s=2)
+    added.to_csv("test.csv", mode="a", header=False, index=False)
+    assert splits_by_table(list_clips(tables, MediaRoot(url="media"), groups="", out="."))["test.csv"] == {"test"}
