@@ -18,7 +18,7 @@ from pathlib import Path
 
 from tests.support.paths import ROOT
 
-PREVIOUS_RELEASE = "c21ef0d"
+PREVIOUS_RELEASE = "a61dabe"
 
 PACKAGES = ("gblend", "jobs", "pipelines", "schemas")
 

@@ -29,7 +29,7 @@ FORMATS = {
     "1108393": 10,
     "36f1e7f": 10,
     "a781359": 10,
-    "c21ef0d": 10,
+    "a61dabe": 10,
 }
 OLDEST, *BETWEEN, NEWEST = FORMATS
 CHANGED_DEFAULTS = json.loads((ROOT / "tests/changed_defaults.json").read_text())
