@@ -6,7 +6,7 @@ import shlex
 import pytest
 import yaml
 
-from gblend.api.settings import resolve_compute
+from gblend.api.settings.resolve import resolve_compute
 from gblend.config.settings import settings_to_repeat
 from gblend.recipes import paper_r3d50
 from gblend.workers.gpu_choice import choose_resources

@@ -30,7 +30,7 @@ from torch import Tensor
 
 from benchmarks.shared.table import table
 from benchmarks.speed.turns import AfterStep, in_turns
-from gblend.api.settings import resolve_config
+from gblend.api.settings.resolve import resolve_config
 from gblend.config import TrainConfig
 from gblend.data.batches import Batch, measuring_loader, passes_per_epoch
 from gblend.data.run_data import RunData, load_run_data

@@ -7,7 +7,7 @@ from typing import Any
 
 import gblend as gb
 from benchmarks.studies import digit_runs
-from gblend.api.settings import resolve_config
+from gblend.api.settings.resolve import resolve_config
 from gblend.data.run_data import load_run_data, without_test
 from gblend.methods import RunSpec
 from gblend.runs.runner import Runner

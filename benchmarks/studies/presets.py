@@ -25,7 +25,7 @@ import gblend as gb
 from benchmarks.shared.intervals import fold_gain_text
 from benchmarks.shared.table import table
 from gblend.api.auto import MIN_EPOCH_STEPS
-from gblend.api.settings import resolve_config
+from gblend.api.settings.resolve import resolve_config
 from gblend.data.folds import group_folds
 from gblend.data.split import strata
 from gblend.data.stored_clip_dataset import StoredClipDataset

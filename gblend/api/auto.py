@@ -10,9 +10,9 @@ from typing import Any, Literal, get_args
 from gblend.api.auto_dataset import MAX_ERROR_RATE, embedded_dataset, list_clips, log_command, read_source
 from gblend.api.comparison import Comparison, result_of
 from gblend.api.dataset import Dataset, Device
-from gblend.api.gpus import require_device, require_gpu_type
 from gblend.api.run import Run, load_run
-from gblend.api.settings import resolve_config
+from gblend.api.settings.gpus import require_device, require_gpu_type
+from gblend.api.settings.resolve import resolve_config
 from gblend.api.training import fit, train_comparison
 from gblend.automl.checks import ClipChecks, check_clips
 from gblend.automl.corrections import check_corrections, is_table_edited

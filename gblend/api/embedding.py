@@ -10,7 +10,7 @@ from typing import Any, Literal, TypeVar, get_args
 import torch
 
 import gblend
-from gblend.api.gpus import require_gpu_type
+from gblend.api.settings.gpus import require_gpu_type
 from gblend.config.custom_code import name_of
 from gblend.data.clip_texts import have_texts_changed
 from gblend.data.embedding_source import read_embedding_sources

@@ -8,8 +8,8 @@ from typing import Any, Literal
 
 import pyarrow as pa
 
-from gblend.api.gpus import with_gpu_resources
-from gblend.api.settings import resolve_compute
+from gblend.api.settings.gpus import with_gpu_resources
+from gblend.api.settings.resolve import resolve_compute
 from gblend.api.tabular import Tabular
 from gblend.config import ComputeConfig
 from gblend.data.choose_window import Views

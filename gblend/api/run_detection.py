@@ -5,10 +5,10 @@ import os
 from collections.abc import Iterable, Iterator
 from typing import IO, TYPE_CHECKING, Any, Literal
 
-from gblend.api.gpus import require_device, require_gpu_type
 from gblend.api.prediction_inputs import media_root
 from gblend.api.predictions import with_logged_errors
 from gblend.api.run_models import RunModels
+from gblend.api.settings.gpus import require_device, require_gpu_type
 from gblend.inference.file_prediction import LIMITS
 from gblend.inference.inputs.sources import expand_patterns, find_sources
 from gblend.pipelines.decoding.clip_types import DecodeLimits

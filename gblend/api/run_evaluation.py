@@ -7,9 +7,9 @@ from dataclasses import replace
 from typing import TYPE_CHECKING, Any, Literal
 
 from gblend.api.evaluation import Evaluation, are_labelled_files, device_for_files, evaluate_dataset
-from gblend.api.gpus import require_device
 from gblend.api.prediction_inputs import media_root
 from gblend.api.run_models import RunModels
+from gblend.api.settings.gpus import require_device
 from gblend.config import ComputeConfig
 from gblend.data.choose_window import Crops, Views
 from gblend.errors import InputError

@@ -3,11 +3,11 @@
 from collections.abc import Iterator
 from typing import Any, Literal, Self
 
-from gblend.api.gpus import require_device, require_gpu_type
 from gblend.api.prediction_inputs import media_root, open_inputs
 from gblend.api.prediction_jobs import predict_inputs, write_predictions
 from gblend.api.predictions import PredictionFiles, Predictions, with_logged_errors
 from gblend.api.run_models import RunModels
+from gblend.api.settings.gpus import require_device, require_gpu_type
 from gblend.data.choose_window import Crops, Views
 from gblend.inference.file_prediction import LIMITS, require_working
 from gblend.inference.prediction import Prediction

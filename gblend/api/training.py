@@ -9,13 +9,13 @@ from functools import partial
 from numbers import Integral
 from typing import Any, Literal, SupportsIndex, overload
 
-from gblend.api.begun_work import started_settings
 from gblend.api.comparison import Comparison
-from gblend.api.gpus import with_gpu_resources
 from gblend.api.run import Run
-from gblend.api.settings import Schedule, resolve_compute, resolve_settings, warn_of_late_changes
-from gblend.api.training_clips import group_by_training_clips
-from gblend.api.unused_warnings import warn_of_unused_settings
+from gblend.api.settings.begun_work import started_settings
+from gblend.api.settings.gpus import with_gpu_resources
+from gblend.api.settings.resolve import Schedule, resolve_compute, resolve_settings, warn_of_late_changes
+from gblend.api.settings.training_clips import group_by_training_clips
+from gblend.api.settings.unused_warnings import warn_of_unused_settings
 from gblend.config import ComputeConfig, TrainConfig
 from gblend.data.annotations import fold_column
 from gblend.data.clip_index import resolve_modalities

@@ -7,11 +7,11 @@ from dataclasses import replace
 from functools import cache, partial
 from typing import Any, Literal, get_args, overload
 
-from gblend.api.gpus import with_gpu_resources
 from gblend.api.search_conclusion import Conclusion
 from gblend.api.search_result import SearchResult
-from gblend.api.settings import hardware_of_run, resolve_compute, resolve_settings
-from gblend.api.unused_warnings import warn_of_unused_in_search
+from gblend.api.settings.gpus import with_gpu_resources
+from gblend.api.settings.resolve import hardware_of_run, resolve_compute, resolve_settings
+from gblend.api.settings.unused_warnings import warn_of_unused_in_search
 from gblend.config import BlendConfig, ComputeConfig, TrainConfig
 from gblend.config.custom_code import name_of, require_importable
 from gblend.config.settings import flatten_settings

@@ -45,7 +45,7 @@ DEFAULT_EPS = 1e-5
 
 AFTER_REGRESSION: dict[str, Any] = {"last_blocks": 2, "learning_rate_factor": 1.0}
 """How the recipe ``pretrained`` trains its encoders. A configuration accepts these values with any ``trained``, and
-`gblend.api.settings.resolve_settings` refuses them if they come from the user and have no effect."""
+`gblend.api.settings.resolve.resolve_settings` refuses them if they come from the user and have no effect."""
 
 
 @dataclass(frozen=True, kw_only=True, slots=True)

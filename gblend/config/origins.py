@@ -1,4 +1,4 @@
-"""Settings together with where each value comes from (`gblend.api.settings.resolve_settings`)."""
+"""Settings together with where each value comes from (`gblend.api.settings.resolve.resolve_settings`)."""
 
 from collections.abc import Iterable, Iterator, Mapping
 from contextlib import contextmanager

@@ -182,7 +182,7 @@ def make_plan(
     unfinished = [run.spec.method for run in runs if not run.is_finished]
     if unfinished:
         _check_transforms(loaded, config)
-    # New work has holdout clips by now, if it needs them (`gblend.api.training_clips`).
+    # New work has holdout clips by now, if it needs them (`gblend.api.settings.training_clips`).
     needing = ["a search"] if test == "hidden" else needing_holdout(unfinished, modalities, config, has_begun=True)
     if loaded.trains_on_heldout and needing:
         raise InputError(

@@ -12,8 +12,8 @@ import torch
 import transformers
 
 import gblend as gb
-from gblend.api.pretrained_dataset import preprocess_flags
-from gblend.api.settings import resolve_config
+from gblend.api.settings.pretrained_dataset import preprocess_flags
+from gblend.api.settings.resolve import resolve_config
 from gblend.config.settings import to_flags
 from gblend.inference.export.onnx_export import MASK_PREFIX, OUTPUT_PREFIX
 from gblend.jobs.cli import main

@@ -5,7 +5,7 @@ from pathlib import Path
 
 import pytest
 
-from gblend.api.settings import resolve_config
+from gblend.api.settings.resolve import resolve_config
 from gblend.config import TrainConfig
 from gblend.jobs.cli import Flat, run
 from gblend.recipes import RECIPES

@@ -2,7 +2,7 @@ import os
 
 import pytest
 
-from gblend.api.settings import resolve_compute
+from gblend.api.settings.resolve import resolve_compute
 from gblend.config import ComputeConfig
 
 

@@ -7,7 +7,7 @@ import pytest
 import torch
 
 import gblend as gb
-from gblend.api.settings import resolve_config
+from gblend.api.settings.resolve import resolve_config
 from gblend.data.inputs import to_inputs
 from gblend.recipes import ChangedRecipe, paper_r3d50
 from gblend.schemas import FeatureSpec

@@ -1,4 +1,4 @@
-"""A setting has the value of the last origin that gives it one, in the order of `gblend.api.settings`.
+"""A setting has the value of the last origin that gives it one, in the order of `gblend.api.settings.resolve`.
 
 Any origin may also repeat the value of the built-in recipe, which must count as a choice.
 """
@@ -11,7 +11,7 @@ import pytest
 from hypothesis import given, strategies as st
 
 import gblend as gb
-from gblend.api.settings import resolve_settings
+from gblend.api.settings.resolve import resolve_settings
 from gblend.config.settings import setting_of
 from gblend.config.versions import VERSION
 from gblend.methods.own_settings import with_own_settings
@@ -59,7 +59,7 @@ def test_the_last_origin_wins(data, source, has_gpus, begun_version, has_source,
     built_in = gb.recipes.features()
     with (
         tempfile.TemporaryDirectory() as out,
-        mock.patch("gblend.api.settings.gpu_settings", return_value=hardware),
+        mock.patch("gblend.api.settings.resolve.gpu_settings", return_value=hardware),
     ):
         if begun_version:
             stored = built_in.with_settings(dict.fromkeys(DEFAULTS, 4)).to_json()

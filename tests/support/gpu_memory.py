@@ -4,7 +4,7 @@ import functools
 
 import torch
 
-from gblend.api.settings import resolve_compute
+from gblend.api.settings.resolve import resolve_compute
 from gblend.config.compute_config import GPU_SETTINGS
 from gblend.config.settings import settings_to_repeat
 from gblend.networks.make_model import make_model

@@ -4,7 +4,7 @@ from dataclasses import replace
 
 import pytest
 
-from gblend.api.settings import warn_of_late_changes
+from gblend.api.settings.resolve import warn_of_late_changes
 from gblend.api.training import _default_method
 from gblend.recipes import RECIPES, small_cpu
 from gblend.search.trial_config import TrialConfig

@@ -7,7 +7,7 @@ import pytest
 import torch
 
 import gblend as gb
-from gblend.api.settings import resolve_settings
+from gblend.api.settings.resolve import resolve_settings
 from gblend.recipes import ChangedRecipe, paper_r3d50
 from gblend.report.commands import changed_flags
 from gblend.runs.finished_runs import read_run

@@ -80,7 +80,7 @@ def gpus(monkeypatch):
     )
     monkeypatch.setattr("gblend.workers.gpu_nodes.local_gpus", lambda: found)
     monkeypatch.setattr("gblend.workers.gpu_nodes.this_machine", lambda: {"GPU": 2.0, "CPU": 4.0})
-    monkeypatch.setattr("gblend.api.gpus.count_memory", lambda *_, **__: memory)
+    monkeypatch.setattr("gblend.api.settings.gpus.count_memory", lambda *_, **__: memory)
     return found
 
 
@@ -193,7 +193,7 @@ def test_gpus_choose_again_for_a_search_from_a_run(data, plan, gpus, monkeypatch
         raise KeyboardInterrupt(config.precision, config.batch_norm)
 
     plan("--seeds 0 --gpus 2")
-    monkeypatch.setattr("gblend.api.gpus.find_gpus", lambda _: [T4])
+    monkeypatch.setattr("gblend.api.settings.gpus.find_gpus", lambda _: [T4])
     monkeypatch.setattr("gblend.api.tuning.open_search", stop)
     with pytest.raises(KeyboardInterrupt) as stopped:
         gb.tune(data, "out/runs/equal-s0", out="search", compute=gb.ComputeConfig(gpus=1))
@@ -202,7 +202,7 @@ def test_gpus_choose_again_for_a_search_from_a_run(data, plan, gpus, monkeypatch
 
 @pytest.mark.release
 def test_a_schedule_has_the_users_choices_and_not_those_of_the_gpus(data, gpus, tmp_path, ray_session, monkeypatch):
-    monkeypatch.setattr("gblend.api.gpus.find_gpus", lambda _: gpus)
+    monkeypatch.setattr("gblend.api.settings.gpus.find_gpus", lambda _: gpus)
     monkeypatch.setattr("gblend.api.tuning.with_gpu_resources", lambda *_: gb.ComputeConfig())
     flags = "--input.frames 2 --epochs 1 --num-samples 1 --final-seeds 1 --gpus 1 --precision fp32"
     for _ in range(2):

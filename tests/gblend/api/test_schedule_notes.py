@@ -3,7 +3,7 @@
 import pytest
 
 import gblend as gb
-from gblend.api.settings import resolve_settings
+from gblend.api.settings.resolve import resolve_settings
 from gblend.search.trial_config import write_schedule
 from tests.support.feature_tables import CLASSES, SPLITS, noisy_vectors
 

@@ -7,7 +7,7 @@ import numpy as np
 import pytest
 
 import gblend
-from gblend.api.settings import resolve_config
+from gblend.api.settings.resolve import resolve_config
 from gblend.automl.directory import discard_outdated
 from gblend.automl.settings import AutoSettings, read_settings, started_settings, update_settings
 from gblend.data.run_data import load_run_data

@@ -8,7 +8,7 @@ from pathlib import Path
 import numpy as np
 import pytest
 
-from gblend.api.settings import resolve_config
+from gblend.api.settings.resolve import resolve_config
 from gblend.config import BlendConfig, TrainConfig
 from gblend.config.versions import former_rules
 from gblend.data import run_clips

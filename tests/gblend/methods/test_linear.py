@@ -13,7 +13,7 @@ from sklearn.multiclass import OneVsRestClassifier
 from sklearn.preprocessing import StandardScaler
 
 import gblend as gb
-from gblend.api.settings import resolve_config
+from gblend.api.settings.resolve import resolve_config
 from gblend.methods import check_methods
 from gblend.methods.linear import STRENGTHS
 from gblend.methods.logistic import regularization_path

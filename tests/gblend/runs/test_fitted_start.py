@@ -9,7 +9,7 @@ import pytest
 import torch
 
 import gblend as gb
-from gblend.api.settings import resolve_config
+from gblend.api.settings.resolve import resolve_config
 from gblend.data.run_data import load_run_data
 from gblend.methods import RunSpec
 from gblend.networks.backbones.encoder import load_backbone, train_as_measured

@@ -13,7 +13,7 @@ import torchvision
 
 import gblend as gb
 from benchmarks.shared.media import write_two_classes
-from gblend.api.settings import resolve_config
+from gblend.api.settings.resolve import resolve_config
 from gblend.data.run_data import load_run_data
 from gblend.jobs.cli import main
 from gblend.networks.transfer import copy_fitting

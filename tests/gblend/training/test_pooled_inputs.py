@@ -7,7 +7,7 @@ import pytest
 import torch
 
 import gblend as gb
-from gblend.api.settings import resolve_config
+from gblend.api.settings.resolve import resolve_config
 from gblend.data.run_data import load_run_data
 from gblend.networks.make_model import make_model
 from gblend.networks.tensor_encoders import TemporalPooling

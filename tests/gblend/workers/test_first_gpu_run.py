@@ -10,7 +10,7 @@ import torch
 
 import gblend as gb
 from benchmarks.shared.media import write_two_classes
-from gblend.api.settings import resolve_compute
+from gblend.api.settings.resolve import resolve_compute
 from gblend.errors import InputError
 from gblend.networks.make_model import make_model
 from gblend.networks.prepare import prepare_for_training

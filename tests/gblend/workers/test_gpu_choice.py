@@ -10,7 +10,7 @@ import torch
 import yaml
 
 import gblend as gb
-from gblend.api.settings import resolve_compute
+from gblend.api.settings.resolve import resolve_compute
 from gblend.jobs.cli import main
 from gblend.networks.make_model import make_model
 from gblend.recipes import paper_r3d50

@@ -8,7 +8,7 @@ import pytest
 import ray
 
 import gblend as gb
-from gblend.api.gpus import with_gpu_resources
+from gblend.api.settings.gpus import with_gpu_resources
 from gblend.config import ComputeConfig
 from gblend.errors import InputError
 from gblend.jobs.cli import main

@@ -3,7 +3,7 @@
 import logging
 from collections.abc import Sequence
 
-from gblend.api.begun_work import stored_settings
+from gblend.api.settings.begun_work import stored_settings
 from gblend.config import TrainConfig
 from gblend.data.clip_index import resolve_modalities
 from gblend.methods import method_name

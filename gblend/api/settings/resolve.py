@@ -22,13 +22,13 @@ from collections.abc import Callable, Sequence
 from dataclasses import dataclass, replace
 from typing import Any
 
-from gblend.api.begun_work import started_settings
-from gblend.api.encoder_windows import with_windows_of_encoders
-from gblend.api.gpus import gpu_settings
-from gblend.api.pretrained_dataset import check_features
-from gblend.api.source_settings import warn_of_replaced_sizes, with_source_run, with_stored_network
-from gblend.api.training_clips import choose_training_clips, has_choice_of_clips
-from gblend.api.weight_settings import (
+from gblend.api.settings.begun_work import started_settings
+from gblend.api.settings.encoder_windows import with_windows_of_encoders
+from gblend.api.settings.gpus import gpu_settings
+from gblend.api.settings.pretrained_dataset import check_features
+from gblend.api.settings.source_settings import warn_of_replaced_sizes, with_source_run, with_stored_network
+from gblend.api.settings.training_clips import choose_training_clips, has_choice_of_clips
+from gblend.api.settings.weight_settings import (
     warn_of_other_windows,
     with_network_of_weights,
     with_weight_files,

@@ -3,7 +3,7 @@
 import logging
 from collections.abc import Iterable, Mapping, Sequence
 
-from gblend.api.settings import Resolved
+from gblend.api.settings.resolve import Resolved
 from gblend.config import TrainConfig
 from gblend.config.origins import Origin
 from gblend.config.settings import settings_to_repeat
