@@ -17,7 +17,7 @@ def test_every_job_the_readme_runs_exists():
     assert {job for pair in named for job in pair if job} <= set(JOBS)
 
 
-@pytest.mark.parametrize("name", ["README.md", "CHANGELOG.md", "CONTRIBUTING.md"])
+@pytest.mark.parametrize("name", ["README.md", "CHANGELOG.md", "CONTRIBUTING.md", "RELEASING.md"])
 def test_links_lead_to_files_and_headings(name):
     """`make docs` checks only the links within the manual."""
     for path, anchor in re.findall(r"\]\((?!https?:)([^)#]+)#?([^)]*)\)", (ROOT / name).read_text()):

@@ -23,7 +23,15 @@ MODULES = {
     "gblend.api.auto_folds": "gblend.automl.folds",
     "gblend.api.auto_report": "gblend.automl.report",
     "gblend.api.auto_score": "gblend.automl.score",
+    "gblend.api.begun_work": "gblend.api.settings.begun_work",
     "gblend.api.clip_review": "gblend.automl.clip_review",
+    "gblend.api.encoder_windows": "gblend.api.settings.encoder_windows",
+    "gblend.api.gpus": "gblend.api.settings.gpus",
+    "gblend.api.pretrained_dataset": "gblend.api.settings.pretrained_dataset",
+    "gblend.api.source_settings": "gblend.api.settings.source_settings",
+    "gblend.api.training_clips": "gblend.api.settings.training_clips",
+    "gblend.api.unused_warnings": "gblend.api.settings.unused_warnings",
+    "gblend.api.weight_settings": "gblend.api.settings.weight_settings",
     "gblend.batch_norm": "gblend.networks.batch_norm",
     "gblend.blend_config": "gblend.config.blend_config",
     "gblend.bootstrap": "gblend.estimation.bootstrap",
@@ -138,6 +146,10 @@ MODULES = {
 NAMES = {
     "gblend": {"Position": "EpochRange"},
     "gblend.api.predictions": {"Detections": "gblend.api.detections.Detections"},
+    "gblend.api.settings": {
+        name: f"gblend.api.settings.resolve.{name}"
+        for name in ("resolve_compute", "resolve_config", "resolve_settings")
+    },
     "gblend.data.inputs": {
         "choose_window": "gblend.data.choose_window.choose_window",
         "sound_mask": "gblend.data.choose_window.window_audio_mask",

@@ -2,17 +2,18 @@
 
 import math
 from collections.abc import Collection, Mapping
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from statistics import median
 
 from gblend.config import TrainConfig
 from gblend.data.batches import passes_per_epoch, steps_per_epoch
 from gblend.data.run_data import RunData
-from gblend.dry_run.short_run import EPOCHS, SETUP, StepTimer
+from gblend.dry_run.short_run import EPOCHS, SETUP, StepTimer, shorten
 from gblend.methods import Method
 from gblend.methods.average import Average
 from gblend.methods.linear import CHOICE_CLIPS
 from gblend.process.phases import PhasePath
+from gblend.runs.model_selection import ModelSelection
 from gblend.schemas.steps import StepStage
 
 PHASES: dict[StepStage, str] = {"epochs": "training", "probes": "probes", "refit": "refit"}
@@ -58,11 +59,13 @@ class Projection:
             solving_s = (self._sum("training") - self._inner_s(("training",))) / EPOCHS
             epoch_s += solving_s * (len(self.data.train) / len(self.sample.train) - 1)
         config = self.config
-        splits = ["val"] if config.patience else []
-        clip_s = min(self.seconds["training", "measurement"]) / _measured_clips(self.sample, splits)
-        clips = (config.epochs + 1) * _measured_clips(self.data, splits)
-        if config.model.has_fitted_start and config.keep_epoch_0 == "if-better" and not config.patience:
-            clips += 2 * len(self.data.splits.get("val", ()))  # It chooses between epoch 0 and the last one.
+        selection = ModelSelection(config=config, method=self.method, has_val="val" in self.data.splits)
+        short = shorten(config, clips=len(self.data.train), sampled_clips=len(self.sample.train))
+        clip_s = min(
+            seconds / _measured_clips(self.sample, with_val=replace(selection, config=short).scores_val(epoch))
+            for epoch, seconds in enumerate(self.seconds["training", "measurement"], 1)
+        )
+        clips = sum(_measured_clips(self.data, with_val=selection.scores_val(at)) for at in range(config.epochs + 1))
         return config.epochs * epoch_s + clips * clip_s
 
     def _probes_s(self) -> float:
@@ -115,8 +118,8 @@ class Projection:
         return math.fsum(self._sum(*path) for path in self.seconds if path[:-1] == outer)
 
 
-def _measured_clips(data: RunData, splits: Collection[str] = ()) -> int:
-    return len(data.train_slice) + len(data.heldout) + sum(len(data.splits[name]) for name in splits)
+def _measured_clips(data: RunData, *, with_val: bool = False) -> int:
+    return len(data.train_slice) + len(data.heldout) + (len(data.splits["val"]) if with_val else 0)
 
 
 def _fitted_clips(data: RunData) -> int:

@@ -2,21 +2,18 @@
 
 import gc
 import math
-from collections.abc import Callable, Mapping
+from collections.abc import Mapping
 from dataclasses import dataclass, field
-from functools import partial
-from typing import Any
 
 import torch
 
 from gblend.config import TrainConfig
-from gblend.config.settings import Settings
 from gblend.data.batches import passes_per_epoch, steps_per_epoch
 from gblend.errors import JobError
-from gblend.methods import RunSpec
 from gblend.networks import distributed
 from gblend.process.phases import phase
 from gblend.runs.checkpoints import CheckpointManager
+from gblend.runs.make_trainer import RunSetup, TrainerParts
 from gblend.runs.runner import Runner
 from gblend.runs.step_monitor import StepMonitor
 from gblend.runs.tracking.loggers import RunLog
@@ -104,35 +101,19 @@ class ShortRunner(Runner):
     checkpoint_bytes: list[int] = field(default_factory=list)
     """Gets the size of each checkpoint, on worker 0."""
 
-    def _prepare_trainer(self, spec: RunSpec, settings: Settings, needed: Mapping[str, str]) -> Callable[..., Trainer]:
+    def _make_trainer(self, run: RunSetup, parts: TrainerParts) -> Trainer:
+        config = shorten(run.config, clips=self.clips, sampled_clips=len(run.data.train))
         with phase(SETUP):
-            return partial(self._make_trainer, super()._prepare_trainer(spec, settings, needed))
+            return super()._make_trainer(run, parts | TrainerParts(config=config, step_monitor=self.timer))
 
-    def _make_trainer(self, make: Callable[..., Trainer], **options: Any) -> Trainer:
-        with phase(SETUP):
-            trainer = make(**options)
-        trainer.config = shorten(trainer.config, clips=self.clips, sampled_clips=len(self.data.train))
-        trainer.estimator.config = trainer.config
-        trainer.monitor = self.timer
-        trainer.after_epoch = _check_epoch
-        return trainer
-
-    def _train(
-        self,
-        spec: RunSpec,
-        directory: str,
-        settings: Settings,
-        needed: Mapping[str, str],
-        saved: CheckpointManager,
-        log: RunLog,
-    ) -> Trainer:
-        super()._train(spec, directory, settings, needed, saved, log)
+    def _train(self, run: RunSetup, saved: CheckpointManager, log: RunLog) -> Trainer:
+        super()._train(run, saved, log)
         self.checkpoint_bytes += saved.written_bytes
         with phase("loading a checkpoint"):
             gc.collect()  # A GPU may have no room for two models.
             if saved.newest() is None:
                 raise JobError(f"the workers cannot read what they saved in {saved.directory}; use shared storage")
-            return super()._train(spec, directory, settings, needed, saved, log)
+            return super()._train(run, saved, log)
 
 
 def require_finite(losses: Mapping[str, float]) -> None:
@@ -143,7 +124,8 @@ def require_finite(losses: Mapping[str, float]) -> None:
 
 
 @torch.no_grad()
-def _check_epoch(trainer: Trainer) -> None:
+def check_epoch(trainer: Trainer) -> None:
+    """Raise `JobError` for a measured loss that is not finite, or if the parameters of the workers differ."""
     with phase("checks"):
         for scores in (trainer.history[-1].train, trainer.history[-1].heldout):
             require_finite({f"{head} in eval mode": each.loss_nats for head, each in scores.items() if each.count})

@@ -13,7 +13,7 @@ from gblend.data.stored_clip_dataset import StoredClipDataset
 from gblend.dry_run.estimate import MethodEstimate
 from gblend.dry_run.projection import Projection
 from gblend.dry_run.sample import MAX_LOADERS, Reading, count_clips, count_steps, reading_of, sample_data, start_reading
-from gblend.dry_run.short_run import SETUP, ShortRunner, StepTimer
+from gblend.dry_run.short_run import SETUP, ShortRunner, StepTimer, check_epoch
 from gblend.errors import JobError
 from gblend.methods import find_method
 from gblend.methods.linear import Linear
@@ -73,7 +73,7 @@ class DryRunTask(TrainRun):
             process.report(0.0, f"{self.title}: {_phase_text(path)}")
 
     def _project(self, process: WorkerProcess, phases: PhaseLog) -> ProjectedRun:
-        real = process.runner(self.plan)
+        real = process.runner(self.plan, after_epoch=check_epoch, reports_progress=False)
         method = find_method(self.run.spec.method)
         config = method.configure(with_own_settings(self.run.spec.method, real.config))
         reading = reading_of(real.data)
@@ -82,16 +82,10 @@ class DryRunTask(TrainRun):
         clips = count_clips(steps, of_clips=len(real.data.train), batch_size=config.batch_size)
         if isinstance(method, Linear):
             clips = SOLVER_CLIPS
-        runner = ShortRunner(
-            data=sample_data(real.data, steps=steps, train_clips=clips, reading=reading),
-            config=real.config,
-            data_path=real.data_path,
-            device=real.device,
-            compute=replace(real.compute, log=(), checkpoint_every=0),
-            settings_version=real.settings_version,
-            clips=len(real.data.train),
-            timer=StepTimer(every=sys.maxsize, micro_batches=config.micro_batches, loaders=loaders),
-        )
+        sample = sample_data(real.data, steps=steps, train_clips=clips, reading=reading)
+        short = replace(real, data=sample, compute=replace(real.compute, log=(), checkpoint_every=0))
+        timer = StepTimer(every=sys.maxsize, micro_batches=config.micro_batches, loaders=loaders)
+        runner = ShortRunner(**vars(short), clips=len(real.data.train), timer=timer)
         start_reading(runner.data, reading)
         if distributed.rank() == 0:
             delete(self.directory)  # After the loss of a worker, all phases must be timed again.

@@ -106,7 +106,7 @@ class Method:
     def configure(self, config: TrainConfig) -> TrainConfig:
         """Return the settings that its runs train with, given those that all methods of a comparison share.
 
-        It may not change which clips and windows a run gets, because all methods are compared on the same ones.
+        It may not change a run's clips and windows, and has no effect on its metric: all methods share these.
         """
         # Scheduled changes apply only to runs of all heads, so that full-length probes stay the same.
         return config if self.heads == "all" else replace(config, later=())

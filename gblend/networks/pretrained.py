@@ -1,8 +1,8 @@
 """Pre-trained weights for trunks: a run, or a checkpoint of torchvision, VMZ's PyTorch port, MMAction2 or PyTorchVideo.
 
 With such weights, a trunk gives the features of the library's own network, if it also has that network's pooling and
-eps. Those are settings, which `gblend.api.settings.weight_settings` fills in. The normalization of frames is loaded with the
-weights. Classifiers are ignored. Any other name or shape that does not fit is an error.
+eps. Those are settings, which `gblend.api.settings.weight_settings` fills in. The normalization of frames is loaded
+with the weights. Classifiers are ignored. Any other name or shape that does not fit is an error.
 
 From a run, or its ``checkpoint.pt``, the trunk starts from the encoder of its modality.
 """

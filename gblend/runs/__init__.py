@@ -21,6 +21,7 @@ During training:
 
     saver.py               writes run_state.py to checkpoints.py
     history.py             measures every epoch; learning_check.py warns of a run that does not learn
+    model_selection.py     chooses the epoch whose model the run keeps
     recorder.py            hands the records to tracking/, and the time left to progress.py
     step_monitor.py        makes a record of every few steps, for step_log.py
     average_trainer.py     trains ``linear+equal``
@@ -28,6 +29,7 @@ During training:
 After training:
 
     run_scores.py          scores the result; missing_modalities.py chooses the heads for clips that lack a modality
+    run_output.py          builds the result, and writes the run
     finished_runs.py       reads the records of a run back, and trained_network.py its model
     evaluation.py          scores that model with several views, for evaluation_files.py
     last_checkpoint.py     makes an unfinished run usable

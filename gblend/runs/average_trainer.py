@@ -72,7 +72,7 @@ class AverageTrainer(Trainer):
         # Where test is trained on anyway, it also makes the choices less noisy.
         val = join_clips(self._added) if self._added else data.splits.get("val", data.heldout)
         second = self.refit_state and (self._more_clips, self.refit_state.learners[0].model)
-        join_members(model, data, self.config, val=val, first=self.model, second=second)
+        join_members(model, data, self.config, val=val, first=self.measured.model, second=second)
         return model
 
     @property

@@ -21,7 +21,8 @@ class RunHistory:
     """The measurements of one model by epoch. On several workers, all of them call its methods together."""
 
     def __init__(self, model: BlendModel, data: RunData, config: TrainConfig, method: Method) -> None:
-        self._model = model
+        self.model = model
+        """The run also keeps and stores this model, so that its scores are those of what it stores."""
         self._data = data
         self._config = config
         self._method = method
@@ -46,7 +47,7 @@ class RunHistory:
         untrained = self._untrained_by([*(record.weights for record in self.records), weights])
         # O and G are those of the fused head itself, as in its probes.
         with nullcontext() if self._method.estimates_weights else self._standing_in(untrained):
-            snapshot = take_snapshot(self._model, self._data, self._config.loss, metric=self._metric)
+            snapshot = take_snapshot(self.model, self._data, self._config.loss, metric=self._metric)
         self._add_snapshot(snapshot)
         record = EpochRecord(
             epoch=epoch,
@@ -69,7 +70,7 @@ class RunHistory:
 
     def score_main_predictor(self, split: str, untrained: tuple[str, ...]) -> HeadScore:
         """Score the model on one split as runs are compared, without its untrained heads."""
-        model, metric = self._model, self._metric
+        model, metric = self.model, self._metric
         predictor = main_predictor(self._config.predict_by, model.head_names, untrained)
         with self._standing_in(untrained):
             score = score_split(model, self._data, split=split, predictor=predictor, untrained=untrained, metric=metric)
@@ -86,7 +87,7 @@ class RunHistory:
         )
 
     def _untrained_by(self, weights_by_epoch: Iterable[Mapping[str, float]]) -> tuple[str, ...]:
-        model = self._model
+        model = self.model
         trained = {head for weights in weights_by_epoch for head, weight in weights.items() if weight > 0.0}
         if not trained and self._config.model.head_init == "regression":
             return ()
@@ -108,11 +109,11 @@ class RunHistory:
     @contextmanager
     def _standing_in(self, untrained: tuple[str, ...]) -> Iterator[None]:
         """Let the model predict as it will once it is stored. Training steps and hooks get the fused head itself."""
-        self._model.let_heads_stand_in(self.stand_in.choose_for_dataset(untrained))
+        self.model.let_heads_stand_in(self.stand_in.choose_for_dataset(untrained))
         try:
             yield
         finally:
-            self._model.let_heads_stand_in(())
+            self.model.let_heads_stand_in(())
 
     def _add_snapshot(self, snapshot: LossSnapshot) -> None:
         self.snapshot_states.append(snapshots_to_state([snapshot]))

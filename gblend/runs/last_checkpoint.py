@@ -12,6 +12,7 @@ Only those that have diverged are deleted when the run is tried again (`gblend.r
 import atexit
 import shutil
 import tempfile
+from contextlib import closing
 from dataclasses import fields, replace
 
 import torch
@@ -20,41 +21,24 @@ from gblend.config import ComputeConfig, TrainConfig
 from gblend.config.settings import Settings
 from gblend.config.versions import upgrade_settings
 from gblend.data.run_data import load_run_data
-from gblend.data.split import untrained_classes
 from gblend.errors import InputError, StoreError
 from gblend.methods import RunSpec, find_method, needed_runs
-from gblend.networks.checkpoint import save_checkpoint
 from gblend.runs.checkpoints import CheckpointManager, saved_position
 from gblend.runs.identity.dataset_location import DatasetLocation, find_dataset, is_dataset_of, write_location
 from gblend.runs.identity.leaks import seen_by_sources
 from gblend.runs.identity.run_files import identifying_settings
-from gblend.runs.identity.seen_clips import seen_in_training, write_seen
-from gblend.runs.make_trainer import prepare_trainer
+from gblend.runs.make_trainer import RunSetup, make_trainer
+from gblend.runs.run_output import describe_run, write_run
 from gblend.runs.source_copy import find_source_copy
 from gblend.runs.trained_network import network_config
 from gblend.runs.trainer import Trainer
 from gblend.runs.upgrades import state_to_resume
 from gblend.schemas.heads import task_key_of
-from gblend.schemas.run import (
-    CHECKPOINT_FILE,
-    CONFIG_FILE,
-    EPOCHS_DIRECTORY,
-    HOLDOUT_FILE,
-    INPUTS_FILE,
-    RESULT_FILE,
-    SEEN_FILE,
-    STATE_DIRECTORY,
-    PredictionScores,
-    RunResult,
-)
+from gblend.schemas.run import CONFIG_FILE, EPOCHS_DIRECTORY, RESULT_FILE, STATE_DIRECTORY, PredictionScores, RunResult
 from gblend.storage.dataset_files import read_dataset_info
-from gblend.storage.documents import read_object, to_json, write_json
+from gblend.storage.documents import read_object, write_json
 from gblend.storage.files import exists
 from gblend.storage.outputs import require_writable_file
-from gblend.training.precise_bn import estimate_statistics
-from gblend.training.train_state import State, with_prefix, without_prefix
-
-CPU = torch.device("cpu")
 
 
 def is_unfinished(directory: str) -> bool:
@@ -88,7 +72,9 @@ def last_checkpoint(directory: str, *, data: str = "", lasting: bool = False) ->
     if exists(f"{out}/{RESULT_FILE}") and read_object(f"{out}/{CONFIG_FILE}") == settings:
         return out
     path = _dataset_of(directory, settings, data)
-    trainer = _restore(directory, settings, spec, state, path=path)
+    run = _setup(directory, settings, spec, path=path)
+    with closing(make_trainer(run, {}, compute=ComputeConfig(), device=torch.device("cpu"))) as trainer:
+        trainer.end_at(state)
     try:
         require_writable_file(f"{out}/{RESULT_FILE}")
     except (InputError, StoreError) as error:
@@ -98,16 +84,9 @@ def last_checkpoint(directory: str, *, data: str = "", lasting: bool = False) ->
             ) from None
         out = tempfile.mkdtemp(prefix="gblend-epoch-")
         atexit.register(shutil.rmtree, out, ignore_errors=True)
-    clips = trainer.data
-    source = trainer.config.init
-    assert clips.inputs is not None, "the clips come from a dataset directory"
     write_json(f"{out}/{CONFIG_FILE}", settings)
-    write_location(out, DatasetLocation(path=path, checksums=clips.checksums))
-    write_json(f"{out}/{HOLDOUT_FILE}", [] if clips.trains_on_heldout else list(clips.heldout_ids))
-    write_json(f"{out}/{INPUTS_FILE}", clips.inputs.to_json())
-    write_seen(f"{out}/{SEEN_FILE}", [seen_in_training(clips, ()), *seen_by_sources(clips, init=source, data=path)])
-    save_checkpoint(trainer.final_model, f"{out}/{CHECKPOINT_FILE}")
-    write_json(f"{out}/{RESULT_FILE}", to_json(_result(directory, trainer)))
+    write_location(out, DatasetLocation(path=path, checksums=run.data.checksums))
+    write_run(out, run, trainer, None, _unfinished_result(run, trainer))
     return out
 
 
@@ -124,8 +103,8 @@ def _dataset_of(directory: str, settings: Settings, data: str) -> str:
         ) from None
 
 
-def _restore(directory: str, settings: Settings, spec: RunSpec, state: State, *, path: str) -> Trainer:
-    """Return a trainer restored from a checkpoint, with the clips of the dataset at ``path``."""
+def _setup(directory: str, settings: Settings, spec: RunSpec, *, path: str) -> RunSetup:
+    """Return the setup of a stored run, with the clips of the dataset at ``path``."""
     has_multi_label = any(task.kind == "multi" for task in read_dataset_info(path).tasks)
     stored = upgrade_settings(settings, has_multi_label=has_multi_label)
     known = {f.name for f in fields(TrainConfig)}
@@ -145,60 +124,19 @@ def _restore(directory: str, settings: Settings, spec: RunSpec, state: State, *,
     config = config.with_settings({"blend.refit_on": "none"})  # Neither val nor test may calibrate this model.
     if config.stand_in == "if-better":  # The choice would evaluate the model.
         config = replace(config, stand_in="never")
-    make = prepare_trainer(spec, data, config, settings=settings, needed=needed, compute=ComputeConfig(), device=CPU)
-    trainer = make()
-    kept = {name: value for name, value in state.items() if not name.startswith(("refit.", "weights."))}
-    trainer.load_state_dict(kept | with_prefix("weights", trainer.estimator.state_dict()))  # No probe is resumed.
-    trainer.has_kept_parameters = bool(trainer.kept_parameters and without_prefix(state, "refit"))
-    if trainer.train_state.step:  # The checkpoint at the end of an epoch has these statistics already.
-        estimate_statistics(
-            trainer.model,
-            data,
-            trainer.config,
-            max_batches=trainer.config.precise_bn_iters,
-            seed=trainer.seed,
-            weights=data.sampling_weights,
-        )
-    trainer.choose_stand_in()
-    trainer.close()
-    return trainer
+    sources = seen_by_sources(data, init=config.init, data=path)
+    return RunSetup(
+        spec=spec, directory=directory, data=data, requested=config, stored=settings, needed=needed, sources=sources
+    )
 
 
-def _result(directory: str, trainer: Trainer) -> RunResult:
-    data = trainer.data
-    state = trainer.train_state
-    model = trainer.final_model
-    kept_epoch = trainer.kept_epoch if trainer.has_kept_parameters else None
-    position = replace(state, epoch=state.epoch if kept_epoch is None else kept_epoch).progress_text(
-        0, trainer.config.epochs
-    )
-    note = f"{directory} has not finished: this is its model after {position}"
-    note += ", and its stack has equal weights." if len(model.branches) > 1 else "."
-    untrained = untrained_classes(data.tasks, data.class_counts or {})
-    return RunResult(
-        method=trainer.spec.method,
-        seed=trainer.spec.seed,
-        heads=model.head_names,
-        epochs=state.epoch,
-        scores={},
-        predictions=_unfitted_predictors(trainer) if len(model.branches) > 1 else None,
-        train_clips=len(data.train),
-        heldout_clips=0 if data.trains_on_heldout else len(data.heldout),
-        excluded_clips=dict(data.excluded or {}),
-        untrained_classes={key: len(names) for key, names in untrained.items()},
-        untrained_class_names=untrained,
-        branch_epochs=trainer.branch_epochs,
-        borrowed_epochs=0.0,
-        train_samples=0,
-        seconds=0.0,
-        workers=trainer.workers[0],
-        kept_epoch=kept_epoch,
-        needed_modalities=trainer.needed_modalities,
-        stand_in_without=model.stand_in_without,
-        fold=trainer.config.fold,
-        notes=data.notes,
-        unfinished=note,
-    )
+def _unfinished_result(run: RunSetup, trainer: Trainer) -> RunResult:
+    has_stack = len(trainer.final_model.branches) > 1
+    position = replace(trainer.train_state, epoch=trainer.final_epoch).progress_text(0, trainer.config.epochs)
+    note = f"{run.directory} has not finished: this is its model after {position}"
+    note += ", and its stack has equal weights." if has_stack else "."
+    predictions = _unfitted_predictors(trainer) if has_stack else None
+    return replace(describe_run(run, trainer), predictions=predictions, workers=trainer.workers[0], unfinished=note)
 
 
 def _unfitted_predictors(trainer: Trainer) -> PredictionScores:

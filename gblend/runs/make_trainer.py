@@ -1,7 +1,10 @@
-"""The trainer of a run before its first step, or before it loads a checkpoint."""
+"""The setup of a run, and its trainer before the first step or before it loads a checkpoint."""
 
-from collections.abc import Callable, Mapping
-from functools import partial
+import time
+from collections.abc import Callable, Mapping, Sequence
+from dataclasses import dataclass, field, replace
+from functools import cached_property
+from typing import TypedDict
 
 import torch
 
@@ -9,48 +12,102 @@ from gblend.config import ComputeConfig, TrainConfig
 from gblend.config.settings import Settings
 from gblend.config.versions import former_rules, unchosen_settings, version_of
 from gblend.data.run_data import RunData
+from gblend.estimation.probes import SubmitProbes
 from gblend.methods import RunSpec, find_method
 from gblend.methods.average import Average
 from gblend.runs.average_trainer import AverageTrainer, begin_fit
+from gblend.runs.divergence import DivergenceCheck
+from gblend.runs.identity.seen_clips import SeenClips, seen_in_training
 from gblend.runs.make_learner import make_learner
+from gblend.runs.recorder import RunRecorder
+from gblend.runs.saver import RunSaver
+from gblend.runs.step_monitor import StepMonitor
 from gblend.runs.trainer import Trainer
+from gblend.scoring.compared_by import chosen_metric
 from gblend.training.train_state import TrainState
 
 
-def prepare_trainer(
-    spec: RunSpec,
-    data: RunData,
-    config: TrainConfig,
-    *,
-    settings: Settings,
-    needed: Mapping[str, str],
-    compute: ComputeConfig,
-    device: torch.device,
-) -> Callable[..., Trainer]:
-    """Make the model and its optimizer. Return a function that takes the optional arguments of `Trainer`.
+@dataclass(frozen=True, kw_only=True)
+class RunSetup:
+    """What is fixed before a run has a model."""
 
-    ``settings`` are the contents of ``config.json``, whose version supplies the settings that it lacks.
-    """
-    method = find_method(spec.method)
-    version = version_of(settings)
-    config = method.configure(config.with_settings(unchosen_settings(settings) | former_rules(version)))
+    spec: RunSpec
+    directory: str
+    data: RunData
+    requested: TrainConfig
+    """The settings of the job, with those in the name of the method."""
+    stored: Settings
+    """The contents of ``config.json``, whose version supplies the settings that it lacks."""
+    needed: Mapping[str, str]
+    sources: Sequence[SeenClips]
+    """The clips that its source runs have seen, which may be gone when it ends; on worker 0 only."""
+    started_s: float = field(default_factory=time.monotonic)
+
+    @property
+    def metric(self) -> str:
+        """The metric of its epochs and its result. It is the job's, because methods are compared by one metric."""
+        return chosen_metric(self.stored)
+
+    @cached_property
+    def config(self) -> TrainConfig:
+        """The settings that the run trains with."""
+        former = unchosen_settings(self.stored) | former_rules(version_of(self.stored))
+        config = find_method(self.spec.method).configure(self.requested.with_settings(former))
+        has_metric = chosen_metric(config.to_json()) == self.metric
+        return config if has_metric else replace(config, measure_by=self.metric.replace("_", "-"))
+
+    @property
+    def refitted_splits(self) -> list[str]:
+        """The splits that the run also trains on."""
+        splits = self.requested.blend.refit_splits if find_method(self.spec.method).reads("refit_on") else ()
+        return [name for name in splits if name in self.data.splits]
+
+    @property
+    def scored_data(self) -> RunData:
+        """The data without these splits."""
+        return replace(self.data, splits={k: v for k, v in self.data.splits.items() if k not in self.refitted_splits})
+
+    @cached_property
+    def seen(self) -> SeenClips:
+        """The clips that the run trains on."""
+        return seen_in_training(self.data, self.refitted_splits)
+
+
+class TrainerParts(TypedDict, total=False):
+    """The arguments of `Trainer` that its caller may choose."""
+
+    config: TrainConfig
+    saver: RunSaver
+    divergence: DivergenceCheck
+    recorder: RunRecorder | None
+    step_monitor: StepMonitor
+    submit_probes: SubmitProbes | None
+    after_epoch: Callable[[Trainer], object] | None
+    environments: list[dict[str, str]]
+
+
+def make_trainer(run: RunSetup, parts: TrainerParts, *, compute: ComputeConfig, device: torch.device) -> Trainer:
+    """Make the model, its optimizer and the trainer."""
+    method = find_method(run.spec.method)
+    version = version_of(run.stored)
+    data = run.data
+    seed = run.spec.seed
+    fresh_head = None
     if isinstance(method, Average):
-        state = begin_fit(data, data, config, run_seed=spec.seed, compute=compute, device=device)
-        make = AverageTrainer
+        state = begin_fit(data, data, run.config, run_seed=seed, compute=compute, device=device)
     else:
         learner, fresh_head = make_learner(
-            method, data, config, needed, seed=spec.seed, compute=compute, device=device, settings_version=version
+            method, data, run.config, run.needed, seed=seed, compute=compute, device=device, settings_version=version
         )
         state = TrainState(learners=[learner])
-        refits = method.heads == "all" and config.blend.refit_epochs > 0
-        make = partial(Trainer, fresh_head=fresh_head if refits else None)
-    return partial(
-        make,
+    return (AverageTrainer if isinstance(method, Average) else Trainer)(
         data=data,
-        config=config,
-        spec=spec,
+        spec=run.spec,
         train_state=state,
-        needed=needed,
+        fresh_head=fresh_head if method.heads == "all" and run.config.blend.refit_epochs > 0 else None,
+        needed=run.needed,
         compute=compute,
         settings_version=version,
+        started_s=run.started_s,
+        **TrainerParts(config=run.config) | parts,
     )

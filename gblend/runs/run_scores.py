@@ -6,9 +6,8 @@ the mean of their probabilities. The best model on V, and a stack fitted on V, a
 """
 
 import json
-import math
 from collections import deque
-from collections.abc import Callable, Collection, Iterable, Iterator, Mapping, Sequence
+from collections.abc import Callable, Collection, Iterable, Iterator, Mapping
 from dataclasses import asdict, dataclass, replace
 from functools import partial
 from typing import Literal
@@ -20,13 +19,11 @@ from gblend.data.run_data import RunData
 from gblend.data.stored_clip_dataset import WindowDataset
 from gblend.networks import distributed
 from gblend.networks.model import BlendModel
-from gblend.runs.upgrades import with_one_metric
 from gblend.schemas.heads import FUSED, branch_of, head_name, heads_by_task, select_task
 from gblend.schemas.run import (
     BEST_HEAD,
     MEAN,
     OUTPUTS_FILE,
-    EpochRecord,
     HeadScore,
     PredictionScores,
     RunResult,
@@ -242,26 +239,3 @@ def with_best_head_by(metric: str, result: RunResult, directory: str, *, missing
     return replace(
         result, predictions=replace(predictions, scores=rescore(predictions.scores, outputs)), without=without
     )
-
-
-def best_epoch(history: Sequence[EpochRecord], *, first_epoch: int = 1) -> int:
-    """Return the epoch with the best metric, from ``first_epoch`` on; ties go to the lower loss, then to the earlier.
-
-    The metric decides and not the loss, because methods are compared by the metric, and the loss rises long before
-    accuracy falls. It is that on val if the run has ``patience``. Otherwise, it is that on V of a run with a single
-    branch (``early-stop``): with several tasks, the mean of their metrics and the sum of their losses. The first metric
-    of a score counts.
-    """
-    trained = with_one_metric([record for record in history if record.epoch >= first_epoch])
-
-    def sort_key(record: EpochRecord) -> tuple[float, float, int]:
-        scores = record.heldout.values() if record.val is None else [record.val]
-        loss_nats = math.fsum(score.loss_nats for score in scores)
-        metric = math.fsum(score.value for score in scores) / len(scores)
-        return (
-            -metric if math.isfinite(metric) else math.inf,
-            loss_nats if math.isfinite(loss_nats) else math.inf,
-            record.epoch,
-        )
-
-    return min(trained, key=sort_key).epoch

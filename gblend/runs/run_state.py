@@ -10,7 +10,7 @@ import time
 from collections.abc import Mapping
 from dataclasses import dataclass, field
 from functools import cached_property
-from typing import Any, Literal
+from typing import Any
 
 from torch import Tensor
 
@@ -23,12 +23,11 @@ from gblend.networks import distributed
 from gblend.networks.model import BlendModel
 from gblend.runs.environment import distinct
 from gblend.runs.history import RunHistory
+from gblend.runs.model_selection import ModelSelection
 from gblend.runs.progress import Refit, RunStatus
-from gblend.runs.run_scores import best_epoch
 from gblend.runs.step_monitor import StepMonitor
 from gblend.schedule import super_epoch_at
 from gblend.schemas.run import EpochRecord, EstimateRecord, HeadScore, epoch_record
-from gblend.scoring.compared_by import measured_by
 from gblend.storage.documents import field_values
 from gblend.training.loop import EpochRange, begin_refit
 from gblend.training.snapshots import LossSnapshot
@@ -84,8 +83,7 @@ class RunState:
     environments: list[dict[str, str]] = field(default_factory=list)
     """Versions and devices that trained the run, in order."""
     kept_epoch: int | None = None
-    """Best epoch so far, if the run keeps the best one (``patience`` or ``early-stop``). With `guards_start`, it
-    is 0 until the last epoch has turned out no worse."""
+    """The epoch that the run would end with now, if it chooses among epochs."""
     kept_parameters: dict[str, Tensor] = field(default_factory=dict)
     """Parameters and buffers after ``kept_epoch``, on the CPU."""
     has_kept_parameters: bool = False
@@ -99,11 +97,11 @@ class RunState:
     @cached_property
     def final_model(self) -> BlendModel:
         """The model to score and to store, once the training has ended."""
-        return self.model
+        return self.measured.model
 
     def choose_stand_in(self) -> None:
         """Decide which heads of the trained model predict for clips that lack a modality."""
-        self.model.let_heads_stand_in(self.measured.stand_in.choose(self.untrained_heads))
+        self.measured.model.let_heads_stand_in(self.measured.stand_in.choose(self.untrained_heads))
 
     @property
     def needed_modalities(self) -> tuple[str, ...]:
@@ -117,31 +115,8 @@ class RunState:
         return self.train_state.epoch if self.kept_epoch is None else self.kept_epoch
 
     @property
-    def has_fitted_start(self) -> bool:
-        """Whether the model of epoch 0 has fitted heads, and so counts like that of any other epoch."""
-        return self.config.model.has_fitted_start and not self.method.has_solver
-
-    @property
-    def keep_epoch_0(self) -> Literal["if-better", "never", "always"]:
-        """When the run ends with the model of epoch 0."""
-        return self.config.keep_epoch_0 if self.has_fitted_start else "never"
-
-    @property
-    def keeps_best_epoch(self) -> bool:
-        """Whether the run ends with the best of its epochs."""
-        return self.config.patience > 0 or self.method.keeps_best_epoch
-
-    @property
-    def guards_start(self) -> bool:
-        """Whether the run ends with its last epoch, unless that is worse on val than the fitted heads of epoch 0."""
-        return self.keep_epoch_0 == "if-better" and not self.keeps_best_epoch and "val" in self.data.splits
-
-    @property
-    def may_return_to_start(self) -> bool:
-        """Whether the run needs a copy of the parameters of epoch 0."""
-        if self.keep_epoch_0 == "if-better":
-            return self.keeps_best_epoch or self.guards_start
-        return self.keep_epoch_0 == "always"
+    def _selection(self) -> ModelSelection:
+        return ModelSelection(config=self.config, method=self.method, has_val="val" in self.data.splits)
 
     @property
     def seed(self) -> int:
@@ -278,41 +253,29 @@ class RunState:
         warning = self.measured.learning_warning(epoch)
         return warning and f"{self.spec.method} seed {self.spec.seed}: {warning}"
 
-    def _keep_best_epoch(self) -> None:
-        """Keep the parameters if no epoch before was as good."""
-        epoch = self.history[-1].epoch
-        device = next(self.model.parameters()).device
-        if self.keep_epoch_0 == "always":
-            best = 0
-        else:
-            best = best_epoch(self.history, first_epoch=0 if self.keep_epoch_0 == "if-better" else 1)
+    def _select_model(self) -> None:
+        """Copy the model that was just measured if the run may end with it, or drop a copy that has lost."""
+        if not self._selection.is_candidate(self.history[-1].epoch):
+            return
+        model = self.measured.model
         # Worker 0 decides for all, because rounding may differ between machines.
-        if distributed.broadcast_int(best, device=device) == epoch:
-            state = self.model.state_dict()  # Unlike a plain dictionary, it has the versions of PyTorch's modules.
+        chosen = self._selection.epoch_to_keep(self.history)
+        chosen = distributed.broadcast_object(chosen, device=next(model.parameters()).device)
+        if chosen is None:
+            self.kept_epoch = None
+            self.kept_parameters = {}
+        elif chosen == self.history[-1].epoch:
+            state = model.state_dict()  # Unlike a plain dictionary, it has the versions of PyTorch's modules.
             for name, value in state.items():
                 state[name] = value.to("cpu", copy=True) if isinstance(value, Tensor) else copy.deepcopy(value)
-            self.kept_epoch = epoch
+            self.kept_epoch = chosen
             self.kept_parameters = state
-
-    def _keep_last_unless_worse(self) -> None:
-        """Let go of the model of epoch 0, unless it has a higher metric on val than that of the last epoch.
-
-        The loss decides nothing here: it rises long before the metric falls.
-        """
-        first, last = self.history[0].val, self.history[-1].val
-        assert first is not None
-        assert last is not None
-        first = measured_by(first, last.metric)  # A stopped run may continue with another ``measure_by``.
-        is_worse = math.isfinite(first.value) and not (last.value >= first.value and math.isfinite(last.loss_nats))
-        if not distributed.broadcast_int(int(is_worse), device=next(self.model.parameters()).device):
-            self.kept_epoch, self.kept_parameters = None, {}
 
     def _return_to_kept_epoch(self) -> None:
         if self.kept_parameters:
-            self.model.load_state_dict(self.kept_parameters)
+            self.measured.model.load_state_dict(self.kept_parameters)
             self.has_kept_parameters = True
 
     def _begin_refit(self) -> TrainState:
         assert self.fresh_head is not None
-        self._return_to_kept_epoch()
-        return begin_refit(self.model, self.config, fresh_head=self.fresh_head)
+        return begin_refit(self.measured.model, self.config, fresh_head=self.fresh_head)

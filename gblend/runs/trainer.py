@@ -1,14 +1,14 @@
 """The training of one run, as in Algorithm 3 of the paper: estimate the loss weights, train a super-epoch, measure.
 
 A run can stop at any moment, and another process can resume it: `RunState` holds everything that is done, and
-`Trainer.stage` derives the next stage from it.
+`Trainer.train` skips it.
 """
 
 import logging
 import math
 from collections.abc import Callable, Mapping
 from contextlib import suppress
-from dataclasses import dataclass, field, replace
+from dataclasses import InitVar, dataclass, field, replace
 from functools import partial
 from typing import Literal
 
@@ -35,6 +35,7 @@ from gblend.runs.step_monitor import StepMonitor
 from gblend.runs.trained_layers import describe_trained_layers
 from gblend.training.loop import RUN_STREAM, EpochRange, continue_refit, train_networks
 from gblend.training.precise_bn import estimate_statistics
+from gblend.training.train_state import State, with_prefix, without_prefix
 
 logger = logging.getLogger(__name__)
 
@@ -48,7 +49,7 @@ class _DivergedError(Exception):
 
 
 @dataclass(kw_only=True)
-class Trainer(RunState, FormerMembers):
+class Trainer(FormerMembers, RunState):
     """Trains one run. On several workers, all of them call its methods together."""
 
     needed: Mapping[str, str]
@@ -62,28 +63,50 @@ class Trainer(RunState, FormerMembers):
     """Starts ``spread`` probes on other workers; on worker 0 only."""
     after_epoch: Callable[["Trainer"], object] | None = None
     """Called with this trainer on every worker, when the end of an epoch is saved and when a run resumes from there."""
+    step_monitor: InitVar[StepMonitor | None] = None
+    """Replaces the usual `monitor`."""
 
     def train(self) -> None:
         """Train from the current state to the end of the run."""
         self.divergence.watch(self.train_state)
-        if self.train_state.epoch > 0 and self.train_state.step == 0 and self.refit_state is None:
+        if not self.history:
+            self._start()
+        elif self.train_state.epoch > 0 and self.train_state.step == 0 and self.refit_state is None:
             self._call_after_epoch()  # The run may have stopped between the save and this call.
-        while (stage := self.stage) != "scores":
-            if stage == "start":
-                self._start()
-            elif stage == "weights":
+
+        while not self.is_trained:
+            if self.weights is None:
                 with self.monitor.timing("probes"), phase("probes"):
                     self.weights = self.decide_weights(self.super_epoch)
                     self.monitor.end_probes()
                 self.save()
-            elif stage == "epochs":
-                with self.monitor.timing("steps"), phase("training"), suppress(_DivergedError):
-                    self._train_super_epoch(self.super_epoch)
-            else:
-                with self.monitor.timing("steps"), phase("refit"):
-                    self._refit()
-        self.monitor.record()
+            with self.monitor.timing("steps"), phase("training"), suppress(_DivergedError):
+                self._train_super_epoch(self.super_epoch)
+
         self._return_to_kept_epoch()
+        if self.stage == "refit":
+            with self.monitor.timing("steps"), phase("refit"):
+                self._refit()
+        self.monitor.record()
+        self.choose_stand_in()
+
+    def end_at(self, state: State) -> None:
+        """Load a checkpoint and end the run there, in place of `train`. Neither probes nor a refit are resumed."""
+        own = {name: value for name, value in state.items() if not name.startswith(("refit.", "weights."))}
+        self.load_state_dict(own | with_prefix("weights", self.estimator.state_dict()))
+        if without_prefix(state, "refit"):
+            self._return_to_kept_epoch()
+        else:
+            self.kept_epoch = None
+        if self.train_state.step:  # The checkpoint at the end of an epoch has these statistics already.
+            estimate_statistics(
+                self.measured.model,
+                self.data,
+                self.config,
+                max_batches=self.config.precise_bn_iters,
+                seed=self.seed,
+                weights=self.data.sampling_weights,
+            )
         self.choose_stand_in()
 
     @property
@@ -132,13 +155,12 @@ class Trainer(RunState, FormerMembers):
         if self.recorder is not None:
             for line in describe_trained_layers(self.model, self.config.model.encoders):
                 logger.info(f"{self.recorder.progress.title}: {line}")
-        if self.has_fitted_start:
+        if self._selection.has_fitted_start:
             with self.monitor.timing("measuring"):
                 estimate_statistics(self.model, self.data, self.config, max_batches=STATISTICS_BATCHES, seed=self.seed)
         self._fit_heads(self.model)
         self._measure(0, {}, 0.0, {})
-        if self.may_return_to_start:
-            self._keep_best_epoch()
+        self._select_model()
 
     def _fit_heads(self, model: BlendModel) -> None:
         if self.config.model.head_init != "regression":
@@ -176,10 +198,7 @@ class Trainer(RunState, FormerMembers):
         self.divergence.update(self.train_state)
         self._measure(epoch, learner.mean_weights(), learning_rate, learner.values.values())
         if not self.train_state.has_diverged:  # The last finite checkpoint stays.
-            if self.keeps_best_epoch:
-                self._keep_best_epoch()
-            elif self.guards_start and self.is_trained:
-                self._keep_last_unless_worse()
+            self._select_model()
             if epoch == super_epoch.end_epoch or self.is_trained:
                 self.weights = None
             self.save()
@@ -188,14 +207,12 @@ class Trainer(RunState, FormerMembers):
             raise _DivergedError
 
     def _measure(self, epoch: int, weights: dict[str, float], learning_rate: float, values: dict[str, float]) -> None:
-        is_model = epoch > 0 or self.has_fitted_start
-        scores_val = is_model and self.config.patience > 0
-        scores_val |= self.guards_start and epoch in (0, self.config.epochs)
+        scores_val = self._selection.scores_val(epoch)
         with self.monitor.timing("measuring"), phase("measurement"):
             record = self.measured.measure(epoch, dict(weights), learning_rate, values, scores_val=scores_val)
         if self.recorder is not None:
             self.recorder.write(record)
-            if is_model:
+            if epoch > 0 or self._selection.has_fitted_start:
                 has_holdout = len(self.data.heldout) > 0 and not self.data.trains_on_heldout
                 self.recorder.progress.show_scores(record, epochs=self.config.epochs, has_holdout=has_holdout)
             if epoch == first_judged_epoch(self.config) and (warning := self.learning_warning(epoch)):
@@ -230,7 +247,7 @@ class Trainer(RunState, FormerMembers):
             self.save()
 
     def _call_after_epoch(self) -> None:
-        if (self.guards_start or self.keep_epoch_0 == "always") and self.is_trained:
+        if self.is_trained and self._selection.rule != "best":
             self._return_to_kept_epoch()  # The objective of a trial is the score of the model that it stores.
         if self.after_epoch is not None:
             with self.monitor.timing("measuring"):
@@ -246,12 +263,12 @@ class Trainer(RunState, FormerMembers):
         """Drop the callbacks that refer to this trainer. Their cycles would keep the model on its GPU."""
         self.estimator.announce = self.estimator.after_step = self.estimator.after_epoch = lambda *_: None
 
-    def __post_init__(self) -> None:
+    def __post_init__(self, step_monitor: StepMonitor | None) -> None:
         recorder = self.recorder
         self.method = find_method(self.spec.method)
         self.config = self.config.with_settings(former_rules(self.settings_version))
         self.measured = RunHistory(self.model, self.data, self.config, self.method)
-        self.monitor = StepMonitor(
+        self.monitor = step_monitor or StepMonitor(
             every=self.compute.log_every,
             micro_batches=self.config.micro_batches,
             after_record=recorder and recorder.add_steps,

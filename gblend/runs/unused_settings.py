@@ -1,8 +1,8 @@
 """Which settings can have no effect on the runs of a job, and what the runs lack for them.
 
-Releases have accepted these settings, so they get a warning and no error (`gblend.api.settings.unused_warnings`). Custom
-methods and fusions get the whole configuration, and count as readers of all settings of their kind. A limit that is
-never reached, and a value that means the same as the default, are not detected.
+Releases have accepted these settings, so they get a warning and no error (`gblend.api.settings.unused_warnings`).
+Custom methods and fusions get the whole configuration, and count as readers of all settings of their kind. A limit
+that is never reached, and a value that means the same as the default, are not detected.
 """
 
 from collections.abc import Iterable, Iterator, Sequence

@@ -17,13 +17,10 @@ import ray
 from gblend.config import BlendConfig, TrainConfig
 from gblend.config.roles import Role, names_with
 from gblend.config.settings import settings_to_hash
-from gblend.config.versions import VERSION
-from gblend.data.run_data import load_run_data, without_test
 from gblend.methods import Online, RunSpec, needed_runs
 from gblend.networks import distributed
 from gblend.runs.identity.run_files import HOLDOUT_LIMIT
-from gblend.runs.plan import make_plan
-from gblend.runs.runner import Runner
+from gblend.runs.plan import Plan, make_plan
 from gblend.runs.trainer import Trainer
 from gblend.schemas.features import fingerprint_of
 from gblend.scoring.head_metrics import metric_text
@@ -83,19 +80,8 @@ class TrialTask:
     def work(self, process: WorkerProcess) -> "bool | NoObjectiveError":
         """Train the run, and return whether it is finished, or why it has no objective."""
         evaluator = TrialEvaluator(task=self)
-        runner = Runner(
-            data=without_test(load_run_data(self.data, self.config, process.loader_settings), self.data),
-            config=self.config,
-            data_path=self.data,
-            device=process.device,
-            compute=process.compute,
-            after_epoch=evaluator,
-            label=self.title,
-            logs_scores=True,
-            group=self.group,
-            objectives=evaluator.objectives,
-            settings_version=VERSION,  # The configuration has the rules of a begun search as settings.
-        )
+        plan = Plan(data=self.data, config=self.config, runs=(), test="hidden", label=self.title, group=self.group)
+        runner = process.runner(plan, after_epoch=evaluator, objectives=evaluator.objectives, reports_progress=False)
         try:
             runner.run(self.run, self.directory, self.needed)
         except PauseError:

@@ -128,9 +128,9 @@ def train_in_process(
     """
     runs = [(plan, run) for plan in plans for run in plan.unfinished]
     with this_process(plans, compute) as process:
+        process.epoch_callbacks += filter(None, [after_epoch])
         for number, (plan, run) in enumerate(runs, 1):
-            runner = replace(process.runner(plan), step=None, after_epoch=after_epoch)
-            result = runner.run(run.spec, run.directory, run.needed)
+            result = process.runner(plan, reports_progress=False).run(run.spec, run.directory, run.needed)
             logger.info(f"[{number}/{len(runs)}] {result_text(result)}")
 
 

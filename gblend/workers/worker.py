@@ -21,6 +21,7 @@ until the process ends, so the worker would take one task after another from the
 import ctypes
 import logging
 import traceback
+from collections.abc import Callable, Mapping
 from dataclasses import dataclass, field
 from typing import Any, Protocol, runtime_checkable
 
@@ -40,6 +41,7 @@ from gblend.process.durations import Report
 from gblend.runs.plan import Plan, PlannedRun
 from gblend.runs.progress import with_label
 from gblend.runs.runner import Runner
+from gblend.runs.trainer import Trainer
 from gblend.schemas.run import RunResult
 from gblend.workers.restarts import KIND_ATTRIBUTE, failure_kind
 from gblend.workers.task_inputs import TaskInputs
@@ -56,7 +58,9 @@ class WorkerProcess:
     sharers: int
     """Number of processes that share the cache of this node."""
     report: Report
-    _opened: tuple[Plan, Runner] | None = field(default=None, init=False)
+    epoch_callbacks: list[Callable[[Trainer], object]] = field(default_factory=list)
+    """Called after each epoch of every run, before the callback of its task, which may end the run."""
+    _opened: tuple[Plan, RunData] | None = field(default=None, init=False)
 
     @classmethod
     def alone(cls, compute: ComputeConfig, *, sharers: int, report: Report = lambda *_: None) -> "WorkerProcess":
@@ -78,33 +82,41 @@ class WorkerProcess:
 
         return readers_each(cluster_nodes(), self.compute)
 
-    def runner(self, plan: Plan, submit_probes: SubmitProbes | None = None) -> Runner:
-        """Return the `Runner` for the runs of a plan.
-
-        Its clips stay open for the next run.
-        """
+    def runner(
+        self,
+        plan: Plan,
+        *,
+        submit_probes: SubmitProbes | None = None,
+        after_epoch: Callable[[Trainer], object] | None = None,
+        objectives: Mapping[int, float] | None = None,
+        reports_progress: bool = True,
+    ) -> Runner:
+        """Return a `Runner` for the runs of a plan. Its clips stay open for the next run."""
         if self._opened is None or self._opened[0] != plan:
+            is_new_dataset = self._opened is None or self._opened[0].data != plan.data
             self._opened = None  # Before the next clips are opened, those of the last plan are closed.
-            runner = Runner(
-                data=self._open_clips(plan),
-                config=plan.config,
-                data_path=plan.data,
-                device=self.device,
-                compute=self.compute,
-                elsewhere=submit_probes,
-                step=self.report,
-                label=plan.label,
-                logs_scores=True,
-                group=plan.group,
-                settings_version=VERSION,  # The plan has the rules of begun work as settings.
-            )
-            self._opened = plan, runner
-        return self._opened[1]
+            self._opened = plan, self._open_clips(plan)
+            if is_new_dataset and distributed.rank() == 0 and (line := describe_reading(self._opened[1].train)):
+                logger.info(line)
+        callbacks = [*self.epoch_callbacks, *filter(None, [after_epoch])]
+        return Runner(
+            data=self._opened[1],
+            config=plan.config,
+            data_path=plan.data,
+            device=self.device,
+            compute=self.compute,
+            elsewhere=submit_probes,
+            step=self.report if reports_progress else None,
+            after_epoch=(lambda trainer: [call(trainer) for call in callbacks]) if callbacks else None,
+            label=plan.label,
+            logs_scores=True,
+            group=plan.group,
+            objectives=objectives,
+            settings_version=VERSION,  # The plan has the rules of begun work as settings.
+        )
 
     def _open_clips(self, plan: Plan) -> RunData:
         data = load_run_data(plan.data, plan.config, self.loader_settings)
-        if distributed.rank() == 0 and (line := describe_reading(data.train)) is not None:
-            logger.info(line)
         data = data if plan.test == "scored" else without_test(data, plan.data)
         if self.compute.ingest == "ray":
             from gblend.workers.ray_loader import feed_from_ray  # Only here, because importing Ray takes a second.
@@ -252,4 +264,5 @@ class TrainRun:
     def work(self, process: WorkerProcess) -> RunResult:
         """Train the run."""
         process.report(0.0, self.title)
-        return process.runner(self.plan, self.submit_probes).run(self.run.spec, self.directory, self.needed)
+        runner = process.runner(self.plan, submit_probes=self.submit_probes)
+        return runner.run(self.run.spec, self.directory, self.needed)

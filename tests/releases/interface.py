@@ -55,10 +55,16 @@ def public_members(value):
     return [name for name in dict.fromkeys(names) if not name.startswith("_")]
 
 
-def describe_names(path):
+def listed_members(pages):
+    """Return each root of the API pages with the members that it lists by name. Without a list, all are promised."""
+    roots = re.findall(r"^::: (\S+)(?:(?:\n .*)*?\n +members: \[([^]]*)\])?", pages, re.MULTILINE)
+    return {root: re.findall(r"\w+", members) for root, members in roots}
+
+
+def describe_names(path, members=()):
     value = resolve(path)
     yield path, parameters(value)
-    for name in public_members(value):
+    for name in members or public_members(value):
         yield from describe_names(f"{path}.{name}")
 
 
@@ -88,7 +94,7 @@ def flags(command):
 
 if __name__ == "__main__":
     pages = "".join(page.read_text() for page in sorted(Path(sys.argv[1], "docs/api").glob("*.md")))
-    names = dict(each for root in re.findall(r"^::: (\S+)", pages, re.MULTILINE) for each in describe_names(root))
+    names = dict(each for root, members in listed_members(pages).items() for each in describe_names(root, members))
     prose = "".join(
         page.read_text() for pattern in ("README.md", "docs/*.md") for page in Path(sys.argv[1]).glob(pattern)
     )

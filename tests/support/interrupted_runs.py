@@ -34,10 +34,11 @@ WATCHED = {
     "gblend.runs.checkpoints.write_index": "complete a checkpoint",
     "gblend.runs.checkpoints.delete": "delete checkpoints",
     "gblend.runs.checkpoints.delete_checkpoints": "delete checkpoints",
-    "gblend.runs.runner.save_outputs": "write predictions",
+    "gblend.runs.run_output.save_outputs": "write predictions",
     "gblend.runs.recorder.write_lines": "write records",
-    "gblend.runs.runner.save_snapshots": "write losses",
-    "gblend.runs.runner.save_checkpoint": "write parameters",
+    "gblend.runs.run_output.save_snapshots": "write losses",
+    "gblend.runs.run_output.write_json": "write a document",
+    "gblend.runs.run_output.save_checkpoint": "write parameters",
     "gblend.runs.runner.write_json": "write a document",
 }
 """Functions, named where they are called, and what they do."""

@@ -13,8 +13,8 @@ from gblend.data.inputs import to_inputs
 from gblend.methods import RunSpec, check_methods
 from gblend.networks.checkpoint import read_checkpoint
 from gblend.networks.make_model import make_model
+from gblend.runs.model_selection import best_epoch
 from gblend.runs.progress import branch_epochs as predicted
-from gblend.runs.run_scores import best_epoch
 from gblend.runs.runner import Runner
 from gblend.runs.trainer import Trainer
 from gblend.schemas.run import EpochRecord, HeadScore, epoch_record, estimate_record
