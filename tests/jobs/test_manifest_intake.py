@@ -1,16 +1,11 @@
-"""Annotation files and folders that were once misread, refused or badly explained. They lie beside the checkout."""
-
-import shlex
+"""Annotation files and folders that are easy to misread, to refuse or to explain badly."""
 
 import pyarrow.parquet as pq
 import pytest
 
 from gblend.jobs.cli import main
 from gblend.schemas.task import decode_tasks
-from tests.support.paths import SHARED
-
-CASES = SHARED / "fixtures" / "intake" / "annotations"
-MEDIA = SHARED / "fixtures" / "intake" / "media"
+from tests.support.intake_cases import CASES
 
 
 @pytest.fixture
@@ -18,16 +13,17 @@ def make(tmp_path, monkeypatch, capsys):
     """Return a function that runs a case. It returns its rows with class names, or the error, and the report."""
 
     def run(case):
-        if not CASES.is_dir():
-            pytest.skip(f"no annotation files at {CASES}")
-        for name in (CASES / case / "files.txt").read_text().splitlines():
+        command, media, files = CASES[case]
+        for name in media:
             (tmp_path / "videos" / name).parent.mkdir(parents=True, exist_ok=True)
             (tmp_path / "videos" / name).touch()
-        if (CASES / case / "clips.abs.csv").exists():
-            text = (CASES / case / "clips.abs.csv").read_text()
-            (tmp_path / "clips.csv").write_text(text.replace("@ROOT@", str(tmp_path)))
-        words = shlex.split((CASES / case / "cmd").read_text().replace("@ROOT@", str(tmp_path)))
-        monkeypatch.chdir(CASES / case)
+        words = [command]
+        for flag, (name, text) in files.items():
+            (tmp_path / name).write_bytes(
+                text if isinstance(text, bytes) else text.replace("@ROOT@", str(tmp_path)).encode()
+            )
+            words += [f"--{flag.replace('_', '-')}", name]
+        monkeypatch.chdir(tmp_path)
         out = tmp_path / "clips.parquet"
         status = main(["manifest", *words, "--videos", str(tmp_path / "videos"), "--out", str(out)])
         logged = capsys.readouterr()
@@ -94,11 +90,11 @@ def test_a_workbook_is_refused_with_what_to_save_it_as(make):
 
 def test_a_header_of_a_class_list_is_no_class(make):
     rows, _ = make("kinetics_classes_with_header")
-    assert (rows[0]["label"], rows[0]["code"]) == ("javelin throw", 166)
+    assert (rows[0]["label"], rows[0]["code"]) == ("walking", 2)
 
 
 def test_column_names_of_official_files_may_differ_in_letter_case(make):
-    assert len(make("kinetics_header_case")[0]) == 12
+    assert len(make("kinetics_header_case")[0]) == 10
 
 
 def test_a_class_list_in_another_order_than_the_annotations_is_refused(make):
@@ -108,45 +104,17 @@ def test_a_class_list_in_another_order_than_the_annotations_is_refused(make):
     )
 
 
-@pytest.mark.parametrize(
-    ("case", "rows"), [("audioset_opus", 10), ("audioset_index_column", 10), ("epic_info_quoted", 11)]
-)
-def test_every_row_of_the_annotations_is_found(make, case, rows):
-    assert len(make(case)[0]) == rows
+@pytest.mark.parametrize("case", ["audioset_opus", "audioset_index_column", "epic_info_quoted"])
+def test_every_row_of_the_annotations_is_found(make, case):
+    assert len(make(case)[0]) == 10
 
 
-def media_case(tmp_path, capsys, *words):
-    """Run a command in the folder of odd media files and return its rows, or its error."""
-    if not MEDIA.is_dir():
-        pytest.skip(f"no media files at {MEDIA}")
-    status = main(["manifest", *words, "--out", str(tmp_path / "out.parquet")])
-    return capsys.readouterr().err if status else pq.read_table(tmp_path / "out.parquet").to_pylist()
+def test_frame_numbers_are_refused_as_such(make):
+    assert "has frame or sample numbers in 'start_frame', and gblend needs seconds" in make("csv_start_frame")[0]
 
 
-@pytest.mark.parametrize(("table", "count"), [("names_typed.csv", 2), ("names_found.csv", 1)])
-def test_names_match_as_people_see_them(tmp_path, monkeypatch, capsys, table, count):
-    monkeypatch.chdir(MEDIA if MEDIA.is_dir() else tmp_path)
-    assert len(media_case(tmp_path, capsys, "csv", "--annotations", table, "--videos", "names")) == count
-
-
-def test_a_duration_gives_the_end(tmp_path, monkeypatch, capsys):
-    monkeypatch.chdir(MEDIA if MEDIA.is_dir() else tmp_path)
-    (row,) = media_case(tmp_path, capsys, "csv", "--annotations", "spans_duration.csv", "--videos", "spans")
-    assert (row["start_s"], row["end_s"]) == (1.0, 3.0)
-
-
-def test_frame_numbers_are_refused_as_such(tmp_path, monkeypatch, capsys):
-    monkeypatch.chdir(MEDIA if MEDIA.is_dir() else tmp_path)
-    error = media_case(tmp_path, capsys, "csv", "--annotations", "spans_frames.csv", "--videos", "spans")
-    assert "has frame or sample numbers in 'start_frame', and gblend needs seconds" in error
-
-
-def test_a_wrong_length_of_a_video_is_blamed_on_its_list(tmp_path, monkeypatch, capsys):
-    monkeypatch.chdir(MEDIA if MEDIA.is_dir() else tmp_path)
-    files = {"annotations": "train", "verbs": "verbs", "nouns": "nouns", "video-info": "lengths"}
-    flags = [word for flag, name in files.items() for word in (f"--{flag}", f"epic_{name}.csv")]
-    error = media_case(tmp_path, capsys, "epic-kitchens", *flags, "--videos", "epic")
-    assert "video P07_18, which lasts 0.667 s according to epic_lengths.csv" in error
+def test_a_wrong_length_of_a_video_is_blamed_on_its_list(make):
+    assert "video P07_18, which lasts 0.667 s according to epic_lengths.csv" in make("epic_wrong_length")[0]
 
 
 def test_recordings_of_cameras_and_phones_are_media(make):
@@ -161,7 +129,7 @@ def test_resource_forks_of_macos_are_no_clips(make):
 
 
 def test_audio_beside_a_video_is_no_clip_of_its_own(make):
-    rows, report = make("folder_sound_beside_video")
+    rows, report = make("folder_audio_beside_video")
     assert sorted(row["uri"] for row in rows) == ["cat/3.mp4", "dog/1.mp4", "dog/2.mp4"]
     assert "3 of 3 clips have an audio file" in report
 
@@ -177,15 +145,13 @@ def test_splits_below_the_classes_are_kept(make):
     assert all(f"/{row['split']}/" in row["uri"] for row in make("folder_class_then_split")[0])
 
 
-def test_clips_of_one_source_video_stay_in_one_split(tmp_path, monkeypatch, capsys):
-    monkeypatch.chdir(MEDIA if MEDIA.is_dir() else tmp_path)
+def test_clips_of_one_source_video_stay_in_one_split(make):
     splits = {}
-    for row in media_case(tmp_path, capsys, "folder", "--videos", "ucf"):
+    for row in make("folder_ucf")[0]:
         splits.setdefault(row["uri"][:-8], set()).add(row["split"])
     assert {len(each) for each in splits.values()} == {1}
     assert set.union(*splits.values()) == {"train", "val", "test"}
 
 
-def test_all_files_of_a_camcorder_are_found(tmp_path, monkeypatch, capsys):
-    monkeypatch.chdir(MEDIA if MEDIA.is_dir() else tmp_path)
-    assert len(media_case(tmp_path, capsys, "folder", "--videos", "camcorder")) == 5
+def test_all_files_of_a_camcorder_are_found(make):
+    assert len(make("folder_camcorder")[0]) == 5

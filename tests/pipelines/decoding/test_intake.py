@@ -1,7 +1,6 @@
-"""Ordinary files that were misread, beside the checkout: each test video shows its numbers, and beeps every second.
+"""Ordinary files that are easy to misread. ``intake/README.md`` describes them."""
 
-The README there says how the frames carry their numbers and what is right for every file.
-"""
+from pathlib import Path
 
 import numpy as np
 import pytest
@@ -11,13 +10,10 @@ from gblend.pipelines.decoding.decode_frames import decode_clips
 from gblend.pipelines.decoding.errors import UnreadableError
 from gblend.schemas.features import RgbSpec
 from tests.support.media import copy_video, note_texts
-from tests.support.paths import SHARED
 
-INTAKE = SHARED / "fixtures" / "intake" / "media"
+INTAKE = Path(__file__).with_name("intake")
 PLAIN = [i * 25 // 15 for i in range(30)]
 """Frames of a video of 2 s and 25 frames/s, stored at 15 frames/s."""
-
-pytestmark = pytest.mark.skipif(not INTAKE.is_dir(), reason=f"no test videos at {INTAKE}")
 
 
 def decode(name):
@@ -74,13 +70,15 @@ def test_packed_b_frames_are_in_order_also_after_copying(tmp_path, kind):
     assert [number(frame) for frame in clip.video.frames] == [i * 25 // 15 for i in range(35)]
 
 
-def test_a_git_lfs_pointer_is_named():
+def test_a_git_lfs_pointer_is_named(tmp_path):
+    pointer = tmp_path / "pointer.flv"
+    pointer.write_text(f"version https://git-lfs.github.com/spec/v1\noid sha256:{'ab' * 32}\nsize 812345\n")
     with pytest.raises(UnreadableError, match="git-lfs pointer"):
-        decode("pointer.flv")
+        decode(pointer)
 
 
-@pytest.mark.parametrize("name", ["dance/00001.MTS", "dance/old phone.3gp", "run/VTS_01_1.VOB"])
+@pytest.mark.parametrize("name", ["00001.MTS", "old phone.3gp", "VTS_01_1.VOB"])
 def test_recordings_of_camcorders_and_phones_are_read(name):
-    clip = decode(f"camcorder/{name}")
+    clip = decode(name)
     assert clip.duration_s == pytest.approx(1.0, abs=0.1)
     assert clip.audio is not None
