@@ -1,6 +1,5 @@
 """Starts the preprocessing job from its command line and inspects the dataset directory that it writes."""
 
-import hashlib
 import os
 import subprocess
 import sys
@@ -9,6 +8,7 @@ from contextlib import suppress
 from pathlib import Path
 
 from gblend.ray_internals.access import new_token_environment
+from gblend.storage.files import sha256_of
 from gblend.storage.job_log import LOG_FILE
 from gblend.workers.session import NO_USAGE_STATS
 
@@ -74,7 +74,7 @@ def preprocess_command(
 def checksums(out: Path) -> dict[str, str]:
     """Return the SHA-256 of every file of a dataset directory by relative path, except for the log."""
     return {
-        str(path.relative_to(out)): hashlib.sha256(path.read_bytes()).hexdigest()
+        str(path.relative_to(out)): sha256_of(str(path))
         for path in sorted(out.rglob("*"))
         if path.is_file() and path.name != LOG_FILE
     }

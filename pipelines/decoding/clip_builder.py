@@ -101,6 +101,7 @@ class ClipBuilder:
         audio: Sequence[AudioRequest],
         limits: DecodeLimits,
         pairs: PairRequest | None = None,
+        counts_only: bool = False,
     ) -> None:
         """Start a clip.
 
@@ -114,8 +115,10 @@ class ClipBuilder:
         self.index, self.start_s, self.end_s = index, start_s, float(end_s)
         self._stored_duration_s, self._rgb, self._audio, self._limits = clip.duration_s, rgb, audio, limits
         self._pairs = pairs
+        self.counts_only = counts_only
         self._only_frames = None if rgb.codec == "h264" else clip.only_frames  # There, each depends on the others.
         self.is_sparse = bool(rgb.max_frames or self._only_frames is not None or rgb.fps <= MAX_SKIPPING_FPS)
+        self.is_sparse |= counts_only
         self._planned_s, self._is_measured = 0.0, False  # The length over which bursts and excerpts are spread.
         self._found_s = 0.0  # The length after the last pass.
         self.video: FrameSampler | None = None
@@ -186,6 +189,7 @@ class ClipBuilder:
                 scaler=scaler,
                 pairs=self._pairs,
                 selection=self._selection(file),
+                counts_only=self.counts_only,
             )
         if file.audio is not None:
             # A clip without an end still stops here: audio beyond the longest clip allowed is never used.

@@ -63,12 +63,13 @@ def decode_clips(
     pairs: PairRequest | None = None,
     max_audio_s: int | None = None,
     max_waveform_s: int | None = None,
+    counts_only: bool = False,
 ) -> Iterator[ClipResult[DecodedClip]]:
     """Decode clips of one file, in any order, and yield each as soon as it is complete.
 
     The path has been checked by `gblend.pipelines.media.local_files.resolve`. With ``waveform_rate_hz`` the audio is
     returned at that rate too. Beyond ``max_audio_s`` and ``max_waveform_s``, these two consist of excerpts. A
-    `DecodeError` concerns all clips that have not been yielded yet.
+    `DecodeError` concerns all clips that have not been yielded yet. ``counts_only`` is that of `FrameSampler`.
     """
     limits = limits or DecodeLimits()
     audio = [AudioRequest(rate_hz=sample_rate_hz, max_duration_s=max_audio_s)]
@@ -77,7 +78,9 @@ def decode_clips(
     builders: list[ClipBuilder] = []
     for index, clip in enumerate(clips):
         try:
-            builders.append(ClipBuilder(index, clip, rgb=rgb, audio=audio, limits=limits, pairs=pairs))
+            builders.append(
+                ClipBuilder(index, clip, rgb=rgb, audio=audio, limits=limits, pairs=pairs, counts_only=counts_only)
+            )
         except DecodeError as error:
             yield ClipResult(index=index, outcome=ClipFailure.from_error(error))
     if not builders:
@@ -275,6 +278,8 @@ class DecodePass:
             frames = packet.decode() if medium == "audio" or self._lazy is None else self._lazy.frames(packet)
         except FFmpegError as error:
             _raise_if_out_of_memory(error)
+            if self._lazy is not None and any(builder.counts_only for builder in self._next_builders()):
+                raise CannotSkipError("the audio is damaged, and so perhaps the video") from error
             time_s = self._file.time_s(packet)
             self._activate(time_s)
             for builder in [*self._active, *self._waiting]:

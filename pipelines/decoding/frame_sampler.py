@@ -83,7 +83,11 @@ def check_stored_size(frames: int, height: int, width: int, limits: DecodeLimits
 
 
 class FrameSampler:
-    """Collects the stored frames of one clip from the decoded frames of a stream."""
+    """Collects the stored frames of one clip from the decoded frames of a stream.
+
+    With ``counts_only``, the caller stores no frames, and needs only their number, the notes, and whether the clip is
+    still. So the first frame that differs stands for all later ones of its format, which are not decoded.
+    """
 
     def __init__(
         self,
@@ -97,6 +101,7 @@ class FrameSampler:
         scaler: Scaler,
         pairs: PairRequest | None = None,
         selection: Selection | None = None,
+        counts_only: bool = False,
     ) -> None:
         self.done = False  # The clip needs no more frames.
         self.late_s = 0.0  # How long after the start of the clip the first frame came.
@@ -118,6 +123,8 @@ class FrameSampler:
         self._on_screen_s = 0.0
         self._interval_s = 1.0 / float(stream.average_rate or stream.guessed_rate or 25)
         self._size: tuple[int, int] | None = None
+        self._counts_only = counts_only
+        self._counted_format: tuple[float, ...] | None = None  # That of the frames that are only counted.
         self._pairs = None
         if pairs is not None:
             left_s = float(stream.duration * stream.time_base) - start_s if stream.duration else 0.0
@@ -146,6 +153,8 @@ class FrameSampler:
         hides_time = not isinstance(self._on_screen, LazyFrame)  # Otherwise, even a skipped frame is pushed.
         if hides_time and (end_s > self._span_s or end_s - self._on_screen_s > MAX_STILL_S):
             return True  # It may end the clip, or a long gap.
+        if self._counted_format and not hides_time:
+            return False
         since_s = on_screen.since_s - self._start_s - ROUNDING_S
         if self._pairs is not None and self._pairs.may_need(start_s, end_s, since_s=since_s):
             return True
@@ -177,6 +186,9 @@ class FrameSampler:
         self._on_screen, self._on_screen_s = frame, shown_s
         self._pixel_aspect = self._pixels.aspect if 0.1 < self._pixels.aspect < 10 else 1.0
         self.frames += 1
+        may_differ = self._counted_format and (not isinstance(frame, LazyFrame) or frame.may_change_format)
+        if may_differ and self._format() != self._counted_format:
+            self._counted_format = None
 
     def finish(self) -> DecodedVideo | None:
         """Return the frames after the last `push`. None: there are none, and ``no_video`` says why."""
@@ -212,6 +224,11 @@ class FrameSampler:
         check_size(frame.width, frame.height, self._limits)
         return frame
 
+    def _format(self) -> tuple[float, ...]:
+        """Return the properties of the frame on screen that notes and limits depend on."""
+        frame = self._decoded()
+        return frame.width, frame.height, self._pixel_aspect, frame.color_trc
+
     def _pair_until(self, until_s: float) -> None:
         """Offer the frame on screen to the pairs."""
         if (pairs := self._pairs) is not None:
@@ -226,15 +243,21 @@ class FrameSampler:
         missing = count - len(self._frames)
         if missing <= 0:
             return
-        source, size = self._decoded(), self._stored_size()
+        check_stored_size(count, *self._stored_size(), self._limits)
+        frame = self._frames[-1] if self._counted_format else self._scaled()
+        self._frames.extend([frame] * missing)
+        self._pts_s.extend([self._on_screen_s] * missing)
+        if self._counts_only and not self._counted_format and not np.array_equal(frame, self._frames[0]):
+            self._counted_format = self._format()
+
+    def _scaled(self) -> Frame:
+        """Return the frame on screen in the stored size."""
+        source = self._decoded()
         self.keeps_hdr = source.color_trc in HDR_TRANSFERS and not self._scaler.converts_hdr
-        check_stored_size(count, *size, self._limits)
         aspect = source.width / source.height * self._pixel_aspect
         self._first_aspect = self._first_aspect or aspect
         self.is_reshaped |= abs(aspect / self._first_aspect - 1) > SAME_ASPECT and self._rgb.fixed_size_px is None
-        frame = self._scaler.scaled(source, size)
-        self._frames.extend([frame] * missing)
-        self._pts_s.extend([self._on_screen_s] * missing)
+        return self._scaler.scaled(source, self._stored_size())
 
     def _stored_size(self) -> tuple[int, int]:
         """Return the (height, width) of all stored frames."""

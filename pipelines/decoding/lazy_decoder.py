@@ -60,11 +60,35 @@ class LazyFrame:
         self.key_number = key_number  # Where decoding must begin.
         self.frame: Any = None
 
+    @property
+    def may_change_format(self) -> bool:
+        """Whether its size or color space may differ from that of the frame before."""
+        packet = self.packet
+        if not packet.is_keyframe:
+            return False
+        codec = packet.stream.codec_context.name
+        return packet.has_sidedata("new_extradata") or may_have_sps(memoryview(packet), codec)
+
     def decoded(self) -> Any:
         """Return PyAV's frame. That is possible for the two latest frames of `LazyDecoder.frames`."""
         if self.frame is None:
             self._decoder.decode(self)
         return self.frame
+
+
+def may_have_sps(packet: memoryview, codec: str) -> bool:
+    r"""Return False only for NAL units of H.264 or HEVC, as MP4 stores them, without a sequence parameter set.
+
+    >>> [may_have_sps(memoryview(b"\0\0\0\2" + unit), "h264") for unit in (b"\x65.", b"\x67.", b"\x65")]
+    [False, True, True]
+    """
+    at = 0
+    while codec in ("h264", "hevc") and at + 4 < len(packet):
+        header = packet[at + 4]
+        if (header & 0x1F == 7) if codec == "h264" else (header >> 1 == 33):
+            return True
+        at += 4 + int.from_bytes(packet[at : at + 4])
+    return at != len(packet)
 
 
 class LazyDecoder:

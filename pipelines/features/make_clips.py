@@ -81,6 +81,7 @@ def make_clips(request: SourceRequest, job: DecodeJob) -> Iterator[ClipResult[En
                     format_version=features.format_version,
                     threads=request.threads,
                     pairs=pairs,
+                    counts_only={"rgb", "flow"}.isdisjoint(request.modalities),
                 )
             if audio is not None and not is_still:
                 decoded = with_paired_audio(decoded, request, job, video_path=path)

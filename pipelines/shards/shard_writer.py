@@ -51,7 +51,7 @@ class ShardWriter:
         self.ledger = LEDGER_SCHEMA.empty_table()
         """The ledger of a new shard, after the block."""
         self.outcomes: list[EncodedClip | ClipFailure] = []
-        """The outcome of each manifest row of a new shard, in order."""
+        """The outcome of each manifest row of a new shard, in order, without its features."""
         self._files = modalities
         self._present = dict.fromkeys(modalities, 0)
         self._fingerprints: dict[str, str] = {}
@@ -79,6 +79,7 @@ class ShardWriter:
         if isinstance(clip, EncodedClip):
             for modality, batch in clip.batches.items():
                 self.write(modality, pa.Table.from_batches([batch]))
+            clip = replace(clip, batches={})  # A shard can be larger than the memory of a core.
         self.outcomes.append(clip)
 
     def finish(self, files: Mapping[str, str], checksums: Mapping[str, str]) -> None:

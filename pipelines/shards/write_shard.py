@@ -5,6 +5,7 @@ bytes. Clips are decoded source by source, in the order of the plan.
 """
 
 import itertools
+import logging
 from collections.abc import Collection, Iterator
 from typing import Any
 
@@ -34,6 +35,8 @@ from gblend.schemas.layout import CLIPS_FILE, SHARD_LEDGER_FILE, ShardDone
 from gblend.schemas.tables import FRAME_RATE, feature_schema, has_modality
 from gblend.storage.dataset_files import find_done, read_shard_table
 from gblend.storage.files import Store
+
+logger = logging.getLogger(__name__)
 
 
 class LostClipError(RuntimeError):
@@ -115,12 +118,16 @@ def _add_modalities(
     clips = read_shard_table(store, name, CLIPS_FILE)
     has = {modality: has_modality(clips, modality, config.features) for modality in modalities}
     schemas = {modality: feature_schema(modality, config.features) for modality in modalities}
+    has_read_frames = not {"rgb", "flow"}.isdisjoint(done.specs)
+    is_first_reading = not has_read_frames and not {"rgb", "flow"}.isdisjoint(modalities)
     with write_modalities(store, name, done, schemas) as shard:
         for index, (row, clip) in enumerate(decode_rows(clips.to_pylist(), modalities, config)):
             problem, batches = "", {}
             if isinstance(clip, ClipFailure):
                 problem = f"{clip.reason}: {clip.message}"
             else:
+                if is_first_reading:
+                    _warn_of_damaged_video(row, clip)
                 batches = {modality: pa.Table.from_batches([batch]) for modality, batch in clip.batches.items()}
                 for modality, batch in batches.items():
                     if (batch.column(1)[0].as_py() is not None) != has[modality][index]:
@@ -135,6 +142,15 @@ def _add_modalities(
                     batches[modality] = pa.Table.from_pylist([{"clip_id": row["clip_id"]}], schema=schema)
                 shard.write(modality, batches[modality])
         _describe(shard, modalities, config)
+
+
+def _warn_of_damaged_video(row: dict[str, Any], clip: EncodedClip) -> None:
+    """Name damage that the ledger may lack, because the job that stored the audio skipped most frames."""
+    notes = [str(note) for note in clip.notes if note.kind == "damaged-packets"]
+    if clip.presence["frames"] < row["frames"]:
+        notes.append(f"only {clip.presence['frames']} of {row['frames']} frames are stored")
+    if notes:
+        logger.warning(f"warning: the video of clip {row['clip_id']!r} is damaged: {'; '.join(notes)}")
 
 
 def _describe(shard: ShardWriter, modalities: tuple[StoredModality, ...], config: PreprocessConfig) -> None:

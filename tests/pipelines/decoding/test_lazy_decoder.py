@@ -14,7 +14,7 @@ from gblend.pipelines.decoding.lazy_decoder import LazyDecoder
 from gblend.pipelines.decoding.pair_sampler import PairRequest
 from gblend.schemas.features import FlowSpec, RgbSpec
 from tests.support.camera_videos import ENCODERS, write_camera_video
-from tests.support.media import copy_video, note_texts, write_media
+from tests.support.media import copy_video, note_texts, ordinary_clip, write_media
 from tests.support.paths import SHARED
 
 BURSTS = RgbSpec(fps=2.0, short_side_px=32, max_frames=32)
@@ -161,3 +161,9 @@ def test_long_audio_is_stored_in_excerpts(tmp_path, name):
     assert (clip.duration_s, clip.notes) == (pytest.approx(200), ())
     expected = ramp.reshape(200, -1)[np.r_[35:65, 135:165]].ravel()
     np.testing.assert_allclose(clip.waveform.samples, expected, atol=3 / 32767)
+
+
+def test_frames_that_are_only_counted_are_not_decoded(tmp_path, work):
+    (clip,) = decode(ordinary_clip(tmp_path / "a.mp4", seconds=8), rgb=RgbSpec(fps=25.0), counts_only=True)
+    assert (len(clip.video.frames), work.in_full) == (200, 0)
+    assert 0 < work.decoded <= 12

@@ -1,0 +1,95 @@
+"""A job that stores no frames skips them, and stores what it would after decoding them all."""
+
+import random
+from dataclasses import replace
+
+import av
+import pyarrow as pa
+import pytest
+
+import gblend as gb
+from gblend.pipelines.decoding.clip_types import ClipFailure
+from gblend.schemas import RgbSpec
+from tests.pipelines.decoding.test_lazy_decoder import FIXTURES, WHOLE, decode
+from tests.support.cases import seeds
+from tests.support.media import copy_video, gray_level, note_texts, ordinary_clip, steady, tone, write_media
+from tests.support.small_jobs import FEATURES, config, run
+
+
+def stored_without_frames(clip):
+    if isinstance(clip, ClipFailure):
+        return clip
+    video = clip.video and (len(clip.video.frames), clip.video.is_still)
+    return clip.duration_s, video, clip.audio and hash(clip.audio.samples.tobytes()), clip.notes
+
+
+def assert_same_as_with_frames(path, clips=(WHOLE,), fps=15.0):
+    rgb = RgbSpec(fps=fps, short_side_px=32)
+    counted = decode(path, clips, rgb=rgb, counts_only=True)
+    assert [*map(stored_without_frames, counted)] == [*map(stored_without_frames, decode(path, clips, rgb=rgb))]
+    return counted
+
+
+@pytest.mark.parametrize("seed", seeds(12))
+def test_counted_frames_give_the_same_clip(seed, tmp_path):
+    rng = random.Random(seed)
+    gap = range(30, rng.choice([30, 33, 70]))
+    moves_from = rng.choice([0, 0, 55, 1000])
+    path = write_media(
+        tmp_path / rng.choice(["a.mp4", "a.mp4", "a.mkv", "a.ts"]),
+        pts_s=[time_s for at, time_s in enumerate(steady(rng.uniform(3, 5))) if at not in gap],
+        image=lambda at: gray_level(7 * max(0, at - moves_from) % 256),
+        waveform=tone(440, seconds=rng.uniform(2, 6)),
+        video_codec="libx264",
+        audio_codec="aac",
+        gop=rng.choice([5, 25, 250]),
+    )
+    starts_s = [rng.uniform(0, 4) for _ in range(rng.randint(0, 3))]
+    clips = [replace(WHOLE, start_s=start_s, end_s=start_s + rng.uniform(0.05, 3)) for start_s in starts_s]
+    assert_same_as_with_frames(path, clips or [WHOLE], fps=rng.choice([2.0, 10.0, 15.0, 30.0]))
+
+
+@pytest.mark.release
+@pytest.mark.parametrize(
+    "path", [path for path in FIXTURES if path.parent.name != "broken"], ids=lambda path: path.name
+)
+def test_so_they_do_in_real_files(path):
+    assert_same_as_with_frames(path)
+
+
+def test_a_change_of_shape_between_skipped_frames_keeps_its_note(tmp_path):
+    with (tmp_path / "joined.ts").open("wb") as joined:
+        for second, width in enumerate([64, 64, 32, 64], 1):
+            part = write_media(
+                tmp_path / "part.ts",
+                pts_s=[second + time_s for time_s in steady(1)],
+                image=lambda at, width=width: gray_level(9 * at, width=width),
+                video_codec="libx264",
+            )
+            joined.write(part.read_bytes())
+    (clip,) = assert_same_as_with_frames(copy_video(tmp_path / "joined.ts", tmp_path / "joined.mkv"))
+    assert "frames squeezed, because their shape changes within the clip" in note_texts(clip)
+
+
+@pytest.mark.parametrize("damaged", [slice(40, 60), slice(30, None), slice(2, None), slice(None)], ids=str)
+def test_frames_can_be_added_later_also_to_a_damaged_video(damaged, tmp_path, lines):
+    names = [ordinary_clip(tmp_path / "videos" / name, seconds=4).name for name in ("bad.mp4", "good.mp4")]
+    with av.open(tmp_path / "videos/bad.mp4") as file:
+        places = [(packet.pos, packet.size) for packet in file.demux(video=0) if packet.size]
+    with (tmp_path / "videos/bad.mp4").open("r+b") as file:
+        for position, size in places[damaged]:
+            file.seek(position)
+            file.write(b"\xff" * size)
+    settings = config(tmp_path / "videos", tmp_path, names)
+    run(replace(settings, features=replace(FEATURES, modalities=("logmel",))))
+    (logmel,) = tmp_path.glob("data/train/*/logmel.arrow")
+    before = logmel.read_bytes()
+    _, logged = run(settings)
+    run(replace(settings, out=str(tmp_path / "at-once")))
+    assert logmel.read_bytes() == before
+    for name in ("rgb", "flow"):
+        added, at_once = (pa.ipc.open_file(path).read_all() for path in tmp_path.glob(f"*/train/*/{name}.arrow"))
+        assert added == at_once
+    assert [line.split("'")[1] for line in [*lines, *logged] if "is damaged" in line] == ["bad.mp4"]
+    clips = gb.ClipDataset(settings.out, split="train", missing="zero")
+    assert len([clips[at] for at in range(len(clips))]) == 2
