@@ -30,7 +30,7 @@ class StepRecord:
     clips_per_s: float
     """Speed of the steps, with their waiting for data."""
     waiting_fraction: float
-    """Part of that time in which the slowest worker waited for data."""
+    """Part of that time in which the workers waited for the last part of a batch."""
     gpu_memory_bytes: int | None
     """Most memory that PyTorch has allocated on one GPU; None on CPUs."""
     seconds: dict[str, float] = field(default_factory=dict)

@@ -18,7 +18,7 @@ from gblend.networks import distributed
 from gblend.networks.model import BeforeFusion
 from gblend.schedule import encoder_rate_factors
 from gblend.schemas import Task
-from gblend.schemas.heads import FUSED, task_key_of
+from gblend.schemas.heads import FUSED, branch_of, task_key_of
 from gblend.scoring.combine_heads import head_mask
 from gblend.training.hook_arguments import ForwardPass, Step, StepPosition
 from gblend.training.hook_calls import FusionHooks, HookLosses
@@ -27,6 +27,7 @@ from gblend.training.mixed_precision import bf16_autocast
 from gblend.training.step_hooks import overriding
 from gblend.training.step_trace import LossTerms, StepOutcome
 from gblend.training.train_state import MODALITY, RATE_FACTOR, Learner
+from gblend.training.unreached import drop_unreached_gradients
 
 MULTI_LABEL_CLIP_NORM = 5.0
 """See `max_gradient_norm`. On a task of 527 classes, limits of 1, 2 and 5 gave the same mAP within 0.03."""
@@ -166,6 +167,8 @@ def _accumulate_gradients(
                 learner.loss_weights.add({name: weights[name] for name in learner.weights})
             loss.backward()
         first += len(piece.position)
+    if distributed.world_size() > 1:
+        drop_unreached_gradients(learner.model, {branch_of(head) for each in terms for head in each.heads})
     return terms
 
 

@@ -1,5 +1,6 @@
 """Join the traces of some steps, from all workers, into one record. Nothing here changes the training."""
 
+import math
 from collections import defaultdict
 from collections.abc import Sequence
 
@@ -24,14 +25,19 @@ def summarize_steps(
     norms = _gradient_norms(learners, traces[-1].outcomes)
     # Times are known only of the steps that the GPU has finished, which are all but the last few.
     timed = [trace for trace in traces if has_passed(trace.marks[-1])] or traces[:1]
-    by_worker = torch.zeros(distributed.world_size(), 3)
-    by_worker[distributed.rank()] = torch.tensor(_speed_and_memory(timed, device))
+    own = _speed_and_memory(timed, device)
+    by_worker = torch.zeros(distributed.world_size(), len(own) + len(traces))
+    waits_s = [seconds_between(*trace.marks[:2]) for trace in timed]
+    by_worker[distributed.rank()] = torch.tensor([*own, *waits_s, *[math.inf] * (len(traces) - len(timed))])
     shared = torch.cat(
         [_loss_sums(traces, heads, device).T.flatten(), by_worker.flatten().to(device, non_blocking=True)]
     )
     numbers = torch.cat([distributed.all_reduce_sum(shared), *(norm.float().view(1) for norm in norms.values())]).cpu()
     totals, counts, by_worker, norm_values = numbers.split([len(heads), len(heads), by_worker.numel(), len(norms)])
-    clip_s, waiting_fraction, memory_bytes = by_worker.view(-1, 3).amax(dim=0).tolist()
+    # Every step waits for its latest worker, which may be another one each time.
+    clip_s, memory_bytes, *waits_s = by_worker.view(distributed.world_size(), -1).amax(dim=0).tolist()
+    waits_s = [*filter(math.isfinite, waits_s)]
+    steps_s = clip_s * sum(trace.clips for trace in traces[: len(waits_s)])
     losses = (micro_batches * totals / counts).tolist()  # The count of every micro-batch is that of its whole batch.
     return StepRecord(
         step=step,
@@ -41,7 +47,7 @@ def summarize_steps(
         learning_rate=traces[-1].learning_rate,
         gradient_norm=dict(zip(norms, norm_values.tolist(), strict=True)),
         clips_per_s=1 / clip_s,
-        waiting_fraction=waiting_fraction,
+        waiting_fraction=min(1.0, sum(waits_s) / steps_s),
         gpu_memory_bytes=int(memory_bytes) if device.type == "cuda" else None,
     )
 
@@ -72,10 +78,9 @@ def _gradient_norms(learners: Sequence[Learner], outcomes: Sequence[StepOutcome]
     return norms
 
 
-def _speed_and_memory(traces: Sequence[StepTrace], device: torch.device) -> tuple[float, float, float]:
-    """Return this worker's seconds for a clip, the fraction of them that it waited, and its peak of GPU memory."""
+def _speed_and_memory(traces: Sequence[StepTrace], device: torch.device) -> tuple[float, float]:
+    """Return this worker's seconds for a clip, and its peak of GPU memory."""
     marks = [trace.marks for trace in traces]
     total_s = max(sum(seconds_between(requested, ended) for requested, _, ended in marks), 1e-6)
-    waiting_s = sum(seconds_between(requested, arrived) for requested, arrived, _ in marks)
     memory_bytes = torch.cuda.max_memory_allocated(device) if device.type == "cuda" else 0
-    return total_s / sum(trace.clips for trace in traces), waiting_s / total_s, float(memory_bytes)
+    return total_s / sum(trace.clips for trace in traces), float(memory_bytes)

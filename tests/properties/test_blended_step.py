@@ -10,6 +10,7 @@ from gblend.training.optimizer import make_optimizer
 from tests.support.cases import seeds
 from tests.support.plain_blending import (
     TOLERANCE,
+    Encoder,
     draw_problem,
     drop_first_feature,
     heads_of,
@@ -30,6 +31,30 @@ def draw_run(seed):
         of_task = [rng.choice([0.0, rng.uniform(0.1, 1)]), *(rng.uniform(0.1, 1) for _ in data.modalities)]
         weights += rng.sample(of_task, len(of_task))
     return "fixed", data, config.with_settings({"epochs": rng.randint(1, 2), "blend.fixed_weights": weights})
+
+
+class Opaque(torch.autograd.Function):
+    """Like compiled code and synchronized BatchNorm, it takes an undefined gradient for zeros."""
+
+    forward = staticmethod(lambda _, x: x.clone())
+    backward = staticmethod(lambda _, gradient: gradient)
+
+
+class OpaqueEncoder(Encoder):
+    def forward(self, x):
+        return Opaque.apply(super().forward(x))
+
+
+def draw_run_with_unreached_encoders(seed):
+    """The fused head and some modalities have the weight 0, and weight decay would shrink them."""
+    data, config = draw_problem(seed)
+    rng = random.Random(f"zeros {seed}")
+    trained = rng.sample(data.modalities, rng.randrange(1, len(data.modalities)))
+    settings = {
+        "blend.fixed_weights": [float(branch in trained) for _, branch in heads_of(data)],
+        "model.encoders.other": dict.fromkeys(data.modalities, f"{__name__}:OpaqueEncoder"),
+    }
+    return "fixed", data, config.with_settings({"epochs": 2, "optim.weight_decay": 0.1, **settings})
 
 
 def assert_plain_steps(directory, data, config, weights):
@@ -95,6 +120,7 @@ def test_weight_decay_on_weights_spares_norms_and_biases():
 @pytest.mark.parametrize("workers", [2, 3])
 def test_workers_with_uneven_shares_take_the_same_step(workers, tmp_path):
     runs = [draw_run(seed + workers) for seed in seeds(6)]
+    runs += [draw_run_with_unreached_encoders(seed + workers) for seed in seeds(2)]
     train_on_workers(runs, tmp_path, workers=workers)
     for number, (_, data, config) in enumerate(runs):
         assert_plain_steps(tmp_path / str(number), data, config, config.blend.fixed_weights)

@@ -78,7 +78,7 @@ def test_the_stored_model_is_that_of_the_chosen_epoch(seed, data, tmp_path, meas
 
 def test_so_is_the_model_of_a_run_that_was_stopped_in_its_second_fit(data, tmp_path, measured):
     settings = {"epochs": 12, "patience": 2, "blend.refit_on": "val", "optim.learning_rate": 0.2}
-    stop_before(lambda: train(data, tmp_path, "linear+equal", settings), "refit: have saved a checkpoint", times=2)
+    stop_before(lambda: train(data, tmp_path, "linear+equal", settings), "scores: score")
     epoch = expected_epoch(history_of(tmp_path), method="linear+equal", patience=2, start=None)
     assert epoch < max(measured)
     stored = torch.load(f"{last_checkpoint(str(tmp_path))}/checkpoint.pt").values()
