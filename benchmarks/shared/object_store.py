@@ -14,6 +14,7 @@ import socket
 import subprocess
 import sys
 import tempfile
+import time
 import urllib.request
 from collections import Counter
 from collections.abc import Iterator
@@ -41,12 +42,16 @@ class ObjectStore:
         keys = {"AWS_ACCESS_KEY_ID": "any", "AWS_SECRET_ACCESS_KEY": "any", "AWS_DEFAULT_REGION": "us-east-1"}
         return {**keys, "AWS_ENDPOINT_URL": self.endpoint, "AWS_EC2_METADATA_DISABLED": "true"}
 
-    def take_counts(self, *, latency_s: float = 0.0, throttle_every: int = 0, drop_every: int = 0) -> Counter[str]:
+    def take_counts(
+        self, *, latency_s: float = 0.0, throttle_every: int = 0, drop_every: int = 0, upload_bytes_per_s: float = 0.0
+    ) -> Counter[str]:
         """Return the ``requests``, the ``bytes`` read and the ``faults`` since the last call, and set how it goes on.
 
         Every n-th read of an object is rejected with 503, or its connection is dropped in the middle of the body.
+        ``upload_bytes_per_s`` limits each connection.
         """
-        settings = json.dumps({"latency_s": latency_s, "throttle_every": throttle_every, "drop_every": drop_every})
+        faults = {"throttle_every": throttle_every, "drop_every": drop_every}
+        settings = json.dumps({"latency_s": latency_s, "upload_bytes_per_s": upload_bytes_per_s, **faults})
         opener = urllib.request.build_opener(urllib.request.ProxyHandler({}))
         with opener.open(f"{self.endpoint}/", data=settings.encode()) as reply:
             return Counter(json.load(reply))
@@ -72,6 +77,7 @@ class Server:
         self._root, self._uploads = root.resolve(), uploads
         self._counts: Counter[str] = Counter()
         self._settings: dict[str, Any] = {"latency_s": 0.0, "throttle_every": 0, "drop_every": 0}
+        self._uploading = 0
 
     async def handle(self, request: web.BaseRequest) -> web.StreamResponse:
         """Reply to a request."""
@@ -89,7 +95,9 @@ class Server:
         if request.method in ("GET", "HEAD"):
             return await self._get(path, request) if path.is_file() else _error(404, "NoSuchKey")
         if request.method == "DELETE":
-            if path.is_file():
+            if "uploadId" in request.query:
+                shutil.rmtree(self._uploads / Path(request.query["uploadId"]).name)
+            elif path.is_file():
                 path.unlink()
             return web.Response(status=204)
         return await self._upload(path, request)
@@ -134,17 +142,29 @@ class Server:
         upload = self._uploads / Path(request.query.get("uploadId", "")).name
         with tempfile.NamedTemporaryFile(dir=self._uploads, delete=False) as file:
             if request.method == "PUT":
-                async for chunk in request.content.iter_any():
-                    file.write(chunk)
+                await self._receive(request, file)
             else:
                 for part in sorted(upload.iterdir()):
-                    file.write(part.read_bytes())
+                    with part.open("rb") as source:
+                        os.sendfile(file.fileno(), source.fileno(), 0, part.stat().st_size)
                 shutil.rmtree(upload)
         target = upload / f"{int(request.query['partNumber']):05d}" if "partNumber" in request.query else path
         target.parent.mkdir(parents=True, exist_ok=True)
         os.replace(file.name, target)
         is_put = request.method == "PUT"
         return web.Response(headers={"ETag": '"0"'}) if is_put else _xml("CompleteMultipartUploadResult", "")
+
+    async def _receive(self, request: web.BaseRequest, file: Any) -> None:
+        started_s = time.monotonic()
+        self._uploading += 1
+        self._counts["uploads at once"] = max(self._counts["uploads at once"], self._uploading)
+        try:
+            async for chunk in request.content.iter_any():
+                file.write(chunk)
+            if rate := self._settings.get("upload_bytes_per_s"):
+                await asyncio.sleep(started_s + file.tell() / rate - time.monotonic())
+        finally:
+            self._uploading -= 1
 
     def _list(self, bucket: Path, request: web.BaseRequest) -> web.Response:
         """List all objects with a prefix, on one page."""

@@ -3,7 +3,6 @@
 import logging
 import time
 from collections.abc import Callable, Iterable, Sequence
-from contextlib import nullcontext
 from dataclasses import replace
 from functools import partial
 from numbers import Integral
@@ -20,7 +19,7 @@ from gblend.config import ComputeConfig, TrainConfig
 from gblend.data.annotations import fold_column
 from gblend.data.clip_index import resolve_modalities
 from gblend.dry_run.estimate import TrainingEstimate
-from gblend.dry_run.job import dry_run_plans
+from gblend.dry_run.job import delete_dry_run, dry_run_plans
 from gblend.errors import InputError, JobError
 from gblend.methods import Method, MethodLike, Online, method_name
 from gblend.methods.own_settings import split_settings
@@ -112,9 +111,8 @@ def fit(  # pyright: ignore[reportInconsistentOverload]
         return [method_name(method) if method else _default_method(data, out, config, schedule)]
 
     require(not (dry_run and after_epoch), "after_epoch", "None in a dry run, which has no scores", repr(after_epoch))
-    if not dry_run:
-        require_no_live_comparison(out)
-    with nullcontext() if dry_run else claim_output(out):
+    require_no_live_comparison(out)
+    with claim_output(out):
         resolved = resolve_settings(
             config, data=data, out=out, compute=compute, schedule=schedule, init=init, choose_methods=choose
         )
@@ -155,6 +153,7 @@ def fit(  # pyright: ignore[reportInconsistentOverload]
 
 
 def _train(plans: Sequence[Plan], compute: ComputeConfig, out: str, callback: EpochCallback | None = None) -> None:
+    delete_dry_run(out)
     if is_pending := any(plan.pending for plan in plans):
         import_figures()
         compute = with_gpu_resources(compute, plans[0].config)
@@ -252,7 +251,7 @@ def train_comparison(
     if min(seeds, default=0) < 0:  # Here, because folds change the seeds.
         raise InputError(f"seeds must not be negative, got {min(seeds)}")
     choose = partial(_choose_methods, [methods] if isinstance(methods, str | type | Method) else methods, data, out)
-    with nullcontext() if dry_run else claim_output(out):
+    with claim_output(out):
         resolved = resolve_settings(
             config,
             data=data,

@@ -20,11 +20,17 @@ class MethodEstimate:
     windows_per_s: float | None
     """Speed of the training steps, on all workers of a run together."""
     waiting_fraction: float | None
-    """Part of these steps in which the slowest worker waited for data."""
+    """Part of these steps in which the workers waited for the last part of a batch."""
     gpu_memory_bytes: int | None
     """Peak of the memory that PyTorch has allocated on a GPU, also for probes. None on CPUs."""
     gpu_capacity_bytes: int | None
     """Memory of the first worker's GPU."""
+    gpu_free_bytes: int | None = None
+    """Memory that the fullest GPU had left, besides PyTorch's cache, CUDA, NCCL and other processes."""
+    saving_fraction: float | None = None
+    """Part of ``seconds`` in which the runs save checkpoints."""
+    all_reduce_fraction: float | None = None
+    """Time of an all-reduce of the gradients' size, over that of a step. None with one worker."""
 
     def cells(self) -> dict[str, str]:
         """Return a row of the table, by the titles of its columns."""
@@ -35,8 +41,11 @@ class MethodEstimate:
             "method": self.method,
             "runs": str(self.runs),
             "windows/s": "" if self.windows_per_s is None else f"{self.windows_per_s:.1f}",
-            "waits for data": "" if self.waiting_fraction is None else f"{100 * self.waiting_fraction:.0f} %",
+            "waits for data": _percent(self.waiting_fraction),
+            "all-reduce": _percent(self.all_reduce_fraction),
+            "saves": _percent(self.saving_fraction),
             "GPU memory": memory,
+            "free": "" if self.gpu_free_bytes is None else f"{self.gpu_free_bytes / 1e9:.1f} GB",
             "time": duration_text(self.seconds),
         }
 
@@ -58,7 +67,7 @@ class TrainingEstimate:
     gpus: float = 0.0
     """Their GPUs."""
     checkpoint_bytes: int = 0
-    """Storage for the trained models, and for the checkpoints of the runs under way."""
+    """Peak of the storage for the trained models, and for the checkpoints of the runs under way."""
     notes: tuple[str, ...] = ()
     """What was measured, and which flags lift a limit."""
 
@@ -82,6 +91,10 @@ class TrainingEstimate:
         if self.gpus:
             hardware = f"{self.gpus:g} GPU{'s' if self.gpus > 1 else ''}, or {self.gpu_hours:.1f} GPU hours"
         storage = bytes_text(self.checkpoint_bytes)
-        total = f"In all, with start-up: {time} on {hardware}, and up to {storage} of checkpoints."
+        total = f"In all, with start-up: {time} on {hardware}, and {storage} of checkpoints at their peak."
         finished = f" Finished runs: {self.finished_runs}." if self.finished_runs else ""
         return "\n".join(["The dry run has passed. It projects:", table, total + finished, *self.notes])
+
+
+def _percent(fraction: float | None) -> str:
+    return "" if fraction is None else f"{100 * fraction:.0f} %"

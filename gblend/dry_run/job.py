@@ -1,21 +1,18 @@
 """Hands one short run of each method to the workers of a job, and adds up their projections.
 
-The runs write to a directory beside ``out``, which tests the same storage. It is deleted at the end, or after a kill by
-the next dry run.
+The runs write to a directory in ``out``, which the caller has claimed as for a real job. It is deleted at the end, or
+after a kill by the next job there.
 """
 
-import os
 import time
-import uuid
 from collections.abc import Iterator, Sequence
-from contextlib import ExitStack, contextmanager
 from dataclasses import dataclass, field, replace
 
 from gblend.config import ComputeConfig
-from gblend.dry_run.estimate import TrainingEstimate
+from gblend.dry_run.estimate import MethodEstimate, TrainingEstimate
 from gblend.dry_run.projection import job_s
 from gblend.dry_run.task import DryRunTask, ProjectedRun
-from gblend.errors import InputError, JobError, StoreError
+from gblend.errors import JobError
 from gblend.methods import find_method
 from gblend.methods.own_settings import with_own_settings
 from gblend.process.durations import Report, bytes_text
@@ -24,21 +21,22 @@ from gblend.process.system import require_unix
 from gblend.runs.plan import Plan, PlannedRun
 from gblend.schemas.run import HISTORY_FILE
 from gblend.storage.documents import read_lines
-from gblend.storage.outputs import claim_output
-from gblend.storage.own_files import delete_own
+from gblend.storage.files import delete
 from gblend.workers.restarts import TaskError
 from gblend.workers.run_queue import RunQueue, at_work
 from gblend.workers.session import connect
 from gblend.workers.train_runs import can_train_here, cluster_workers, local_workers, log_notes, this_process
 from gblend.workers.worker import Worker
 
-KEPT_CHECKPOINTS = 3
-"""A run keeps two checkpoints while it writes the next."""
+SCRATCH_DIRECTORY = ".gblend-dry-run"
 
 DATA_LIMIT = 0.2
 """From this fraction of waiting on, data is the limit."""
 
-MEMORY_LIMIT = 0.9
+ALL_REDUCE_LIMIT = 0.5
+"""Beyond this fraction, an all-reduce outlasts the rest of a step."""
+
+MIN_FREE_FRACTION = 0.1
 
 READING_NOTES = {
     "memory": "Measured with the clips in memory, as after the first epoch.",
@@ -50,38 +48,28 @@ READING_NOTES = {
 
 def dry_run_plans(plans: Sequence[Plan], compute: ComputeConfig, *, out: str, started_s: float) -> TrainingEstimate:
     """Project the unfinished runs of a job that began at ``started_s``, on the monotonic clock."""
+    delete_dry_run(out)
     pending = [plan for plan in plans if plan.pending]
     finished = sum(len(plan.runs) - plan.pending for plan in plans)
     if not pending:
         return TrainingEstimate(finished_runs=finished)
     require_unix("training with gblend's workers")
     log_notes(pending)
-    with _scratch_beside(out) as scratch:
-        job = _DryRun(tasks=_tasks(plans, scratch))
-        try:
-            job.train(pending, compute, scratch)
-        except RuntimeError as error:
-            raise JobError(f"the dry run failed: {error}") from error
-        estimate = _add_up(job, pending, compute, elapsed_s=time.monotonic() - started_s)
-    return replace(estimate, finished_runs=finished)
+    scratch = f"{out}/{SCRATCH_DIRECTORY}"
+    job = _DryRun(tasks=_tasks(plans, scratch))
+    try:
+        job.train(pending, compute, scratch)
+        elapsed_s = time.monotonic() - started_s
+    except RuntimeError as error:
+        raise JobError(f"the dry run failed: {error}") from error
+    finally:
+        delete_dry_run(out)
+    return replace(_add_up(job, pending, compute, elapsed_s=elapsed_s), finished_runs=finished)
 
 
-@contextmanager
-def _scratch_beside(out: str) -> Iterator[str]:
-    if "/" not in out.rstrip("/").rpartition("://")[2] or os.path.ismount(out):
-        raise InputError(f"a dry run writes beside --out, and {out} is the top of its storage; use a directory in it")
-    directory = f"{out.rstrip('/')}.dry-run"
-    own_names = "runs-[0-9a-f]{32}"
-    with ExitStack() as claim:
-        try:
-            claim.enter_context(claim_output(directory))
-        except (InputError, StoreError) as error:
-            raise InputError(f"a dry run writes beside --out: {error}") from error
-        try:
-            yield f"{directory}/runs-{uuid.uuid4().hex}"
-        finally:
-            delete_own(directory, own_names)
-    delete_own(directory, own_names)  # Only now is it empty.
+def delete_dry_run(out: str) -> None:
+    """Delete the files of a dry run in a directory that this job has claimed."""
+    delete(f"{out}/{SCRATCH_DIRECTORY}")
 
 
 def _tasks(plans: Sequence[Plan], scratch: str) -> list[DryRunTask]:
@@ -99,7 +87,8 @@ def _tasks(plans: Sequence[Plan], scratch: str) -> list[DryRunTask]:
     for directory, temporary in moved.items():
         plan, run = runs[directory]
         needed = {branch: moved[other] for branch, other in run.needed.items()}
-        tasks.append(DryRunTask(plan=plan, run=replace(run, directory=temporary, needed=needed)))
+        real = {at: its.clips for at, (its, each) in runs.items() if each.spec.method == run.spec.method and its.clips}
+        tasks.append(DryRunTask(plan=plan, run=replace(run, directory=temporary, needed=needed), real_runs=real))
     return tasks
 
 
@@ -151,30 +140,35 @@ class _DryRun:
 def _add_up(job: _DryRun, plans: Sequence[Plan], compute: ComputeConfig, *, elapsed_s: float) -> TrainingEstimate:
     runs = {run.directory: (plan, run) for plan in plans for run in plan.unfinished}
     seconds: dict[str, float] = {}
-    by_method: dict[str, list[float]] = {}
+    saving_s: dict[str, float] = {}
+    transient_bytes = 0
+    rows: dict[str, MethodEstimate] = {}
     for directory, (plan, run) in runs.items():
-        result = job.results[run.spec.method]
-        of_method = by_method.setdefault(run.spec.method, [])
-        seconds[directory] = result.estimate.seconds * _fraction_left(plan, run) + (
-            0.0 if of_method else result.warm_up_s
-        )
-        of_method.append(seconds[directory])
+        name = run.spec.method
+        result = job.results[name]
+        cost = result.costs[directory]
+        left = _fraction_left(plan, run)
+        seconds[directory] = left * cost.seconds + (0.0 if name in rows else result.warm_up_s)
+        saving_s[name] = saving_s.get(name, 0.0) + left * cost.saving_s
+        transient_bytes = max(transient_bytes, cost.peak_bytes - result.model_bytes)
+        row = rows.get(name, result.estimate)
+        rows[name] = replace(row, runs=row.runs + 1, seconds=row.seconds + seconds[directory])
     needs = {run.directory: run.needed.values() for run in (*(run for _, run in runs.values()), *job.tasks)}
     tried = {task.directory: job.results[task.title].short_run_s for task in job.tasks}
     start_up_s = max(0.0, elapsed_s - job_s(tried, needs, workers=job.parallel_runs))
-    results = [job.results[method] for method in by_method]
+    results = [job.results[method] for method in rows]
     model_bytes = sum(job.results[run.spec.method].model_bytes for _, run in runs.values())
     workers = job.parallel_runs * max(plan.workers for plan in plans)
     return TrainingEstimate(
         methods=tuple(
-            replace(job.results[name].estimate, runs=len(own), seconds=sum(own)) for name, own in by_method.items()
+            replace(row, saving_fraction=saving_s[name] / row.seconds if saving_s[name] else None)
+            for name, row in rows.items()
         ),
         seconds=start_up_s + job_s(seconds, needs, workers=job.parallel_runs),
         is_upper_bound=any(with_own_settings(run.spec.method, plan.config).patience for plan, run in runs.values()),
         workers=workers,
         gpus=workers * compute.gpus_per_worker,
-        checkpoint_bytes=model_bytes
-        + job.parallel_runs * KEPT_CHECKPOINTS * max(each.checkpoint_bytes for each in results),
+        checkpoint_bytes=model_bytes + job.parallel_runs * transient_bytes,
         notes=tuple(_notes(results, plans[0], compute)),
     )
 
@@ -197,8 +191,13 @@ def _notes(results: Sequence[ProjectedRun], plan: Plan, compute: ComputeConfig) 
         if results[0].reading == "ranges":
             remedy += "; or raise --cache-gib until the dataset fits"
         yield f"Data is the limit of {', '.join(waiting)}: {remedy}."
+    if slow := [row.method for row in rows if (row.all_reduce_fraction or 0.0) > ALL_REDUCE_LIMIT]:
+        yield (
+            f"The all-reduce of gradients outlasts the rest of a step of {', '.join(slow)}: use fewer workers, all on "
+            "one node, or connect the nodes by RDMA."
+        )
     if full := [
-        row.method for row in rows if (row.gpu_memory_bytes or 0) > MEMORY_LIMIT * (row.gpu_capacity_bytes or 0)
+        row.method for row in rows if (row.gpu_free_bytes or 0) < MIN_FREE_FRACTION * (row.gpu_capacity_bytes or 0)
     ]:
         yield f"GPU memory is nearly full with {', '.join(full)}: raise --micro-batches."
     if plan.config.blend.probes == "spread":

@@ -1,13 +1,13 @@
 """From the times of a short run to that of the real one, and from these to the time of a job."""
 
 import math
-from collections.abc import Collection, Mapping
+from collections.abc import Collection, Mapping, Sequence
 from dataclasses import dataclass, replace
-from statistics import median
 
 from gblend.config import TrainConfig
 from gblend.data.batches import passes_per_epoch, steps_per_epoch
-from gblend.data.run_data import RunData
+from gblend.data.clip_counts import ClipCounts
+from gblend.dry_run.saves import Save, SaveCounter, SaveKind
 from gblend.dry_run.short_run import EPOCHS, SETUP, StepTimer, shorten
 from gblend.methods import Method
 from gblend.methods.average import Average
@@ -26,14 +26,15 @@ class Projection:
     seconds: Mapping[PhasePath, list[float]]
     total_s: float
     timer: StepTimer
+    tried_saves: Mapping[SaveKind, Sequence[Save]]
     method: Method
     config: TrainConfig
-    data: RunData
-    sample: RunData
+    data: ClipCounts
+    sample: ClipCounts
     checkpoint_every: int
 
     def run_s(self) -> float:
-        """Return the time of the real run, without `warm_up_s`."""
+        """Return the time of the real run, without `warm_up_s` and `saves`."""
         fixed_s = self.total_s - self._inner_s(()) + self._sum("writing the run") + self._setup_s()
         if self.method.is_ensemble:
             return fixed_s
@@ -41,6 +42,32 @@ class Projection:
         fitting_s *= _fitted_clips(self.data) / _fitted_clips(self.sample)
         scoring_s = self._sum("scoring") * _scored_clips(self.data) / _scored_clips(self.sample)
         return fixed_s + fitting_s + self._training_s() + self._probes_s() + self._refit_s() + scoring_s
+
+    def saves(self) -> list[Save]:
+        """Return the checkpoints of the real run, in order."""
+        if self.method.is_ensemble:
+            return []
+        counter = SaveCounter(tried=self.tried_saves, every_steps=self.checkpoint_every)
+        blend = self.config.blend
+        groups = 0 if blend.probes == "spread" else len(self.timer.steady.get("probes", ()))
+        probe_epochs_left = self.method.probe_epochs(self.config)  # Stale probes serve two super-epochs.
+        for length in self.method.super_epochs(self.config):
+            probe_epochs = min(blend.probe_length(length), probe_epochs_left)
+            probe_epochs_left -= probe_epochs
+            for epoch in range(groups * probe_epochs):
+                if epoch:  # Between two groups of probes, the state has no probe.
+                    counter.save_if_worthwhile("probes" if epoch % probe_epochs else "epochs")
+                counter.train_epoch("probes", steps=self._steps("probes"), seconds=self._steps_s("probes") / groups)
+            counter.save("epochs")
+            self._count_saves(counter, "epochs", epochs=length)
+        self._count_saves(counter, "refit", epochs=self._refit_epochs())
+        return counter.saves
+
+    def _count_saves(self, counter: SaveCounter, stage: StepStage, *, epochs: int) -> None:
+        for _ in range(epochs):
+            if stage in self.timer.steady:  # A solver takes no steps.
+                counter.train_epoch(stage, steps=self._steps(stage), seconds=self._steps_s(stage))
+            counter.save(stage)
 
     def warm_up_s(self) -> float:
         """Return how much longer the setup and the steps took than in the end, as for imports and compilation."""
@@ -54,13 +81,13 @@ class Projection:
         return self._sum("loading a checkpoint", SETUP)
 
     def _training_s(self) -> float:
-        epoch_s = self._epoch_s("epochs", clips=len(self.data.train), tried_epochs=EPOCHS)
+        epoch_s = self._epoch_s("epochs", tried_epochs=EPOCHS)
         if self.method.has_solver:
             solving_s = (self._sum("training") - self._inner_s(("training",))) / EPOCHS
-            epoch_s += solving_s * (len(self.data.train) / len(self.sample.train) - 1)
+            epoch_s += solving_s * (self.data.train / self.sample.train - 1)
         config = self.config
         selection = ModelSelection(config=config, method=self.method, has_val="val" in self.data.splits)
-        short = shorten(config, clips=len(self.data.train), sampled_clips=len(self.sample.train))
+        short = shorten(config, clips=self.data.train, sampled_clips=self.sample.train)
         clip_s = min(
             seconds / _measured_clips(self.sample, with_val=replace(selection, config=short).scores_val(epoch))
             for epoch, seconds in enumerate(self.seconds["training", "measurement"], 1)
@@ -71,14 +98,12 @@ class Projection:
     def _probes_s(self) -> float:
         blend = self.config.blend
         lengths = self.method.super_epochs(self.config)
-        saves_s = len(lengths) * median(self.seconds["saving a checkpoint",])
         if "probes" not in self.timer.steady:
-            return saves_s + len(lengths) * self.seconds["probes",][-1]
+            return len(lengths) * self.seconds["probes",][-1]
         groups = len(self.timer.steady["probes"])
         measurements = self.seconds["probes", "measurement"]
         measurement_s = sum(measurements[-groups:]) * _measured_clips(self.data) / _measured_clips(self.sample)
-        clips = len(self.data.probe_part or self.data.train)
-        epoch_s = self._epoch_s("probes", clips=clips, tried_epochs=len(measurements) // groups)
+        epoch_s = self._epoch_s("probes", tried_epochs=len(measurements) // groups)
         epochs = self.method.probe_epochs(self.config)
         probes_s = epochs * epoch_s + (epochs if blend.probe_end == "best-v" else len(lengths)) * measurement_s
         if blend.probes == "spread":  # The run waits for the slowest probe, and with staleness only once.
@@ -86,27 +111,35 @@ class Projection:
                 "probes"
             )
             probes_s *= blend.probe_length(lengths[0]) / max(1, epochs) if blend.staleness else 1.0
-        return saves_s + probes_s
+        return probes_s
+
+    def _refit_epochs(self) -> int:
+        if "refit" not in self.timer.steady:
+            return 0
+        return self.config.epochs if isinstance(self.method, Average) else self.config.blend.refit_epochs
 
     def _refit_s(self) -> float:
-        if "refit" not in self.timer.steady:
-            return 0.0
-        clips = len(self.data.train)
-        if isinstance(self.method, Average):
-            clips += sum(len(self.data.splits.get(name, ())) for name in self.config.blend.refit_splits)
-            return self.config.epochs * self._epoch_s("refit", clips=clips, tried_epochs=EPOCHS)
-        return self.config.blend.refit_epochs * self._epoch_s("refit", clips=clips, tried_epochs=1)
+        tried_epochs = EPOCHS if isinstance(self.method, Average) else 1
+        return self._refit_epochs() * self._epoch_s("refit", tried_epochs=tried_epochs)
 
-    def _epoch_s(self, stage: StepStage, *, clips: int, tried_epochs: int) -> float:
-        """Return the time of a real epoch without its measurement: steps, checkpoints, and all between them."""
+    def _epoch_s(self, stage: StepStage, *, tried_epochs: int) -> float:
+        """Return the time of a real epoch without its measurement and its saves."""
         name = PHASES[stage]
-        passes = passes_per_epoch(len(self.data.train), self.config)
-        steps = passes * steps_per_epoch(clips, self.config.batch_size)
-        saves = 1 + (steps // self.checkpoint_every if self.checkpoint_every else 0)
-        save_s = median(self.seconds.get((name, "saving a checkpoint")) or self.seconds["saving a checkpoint",])
         between_s = self._sum(name) - self._inner_s((name,)) - self.timer.total_s.get(stage, 0.0)
-        steps_s = passes * clips * self._clip_s(stage) + sum(self.timer.extra_wait_s.get(stage, {}).values())
-        return steps_s + saves * save_s + max(0.0, between_s) / tried_epochs
+        return self._steps_s(stage) + max(0.0, between_s) / tried_epochs
+
+    def _steps(self, stage: StepStage) -> int:
+        passes = passes_per_epoch(self.data.train, self.config)
+        return passes * steps_per_epoch(self._clips(stage), self.config.batch_size)
+
+    def _steps_s(self, stage: StepStage) -> float:
+        windows = passes_per_epoch(self.data.train, self.config) * self._clips(stage)
+        return windows * self._clip_s(stage) + sum(self.timer.extra_wait_s.get(stage, {}).values())
+
+    def _clips(self, stage: StepStage) -> int:
+        if stage == "refit" and isinstance(self.method, Average):
+            return self.data.train + sum(self.data.splits.get(name, 0) for name in self.config.blend.refit_splits)
+        return self.data.probe_part if stage == "probes" else self.data.train
 
     def _clip_s(self, stage: StepStage) -> float:
         return sum(1 / record.clips_per_s for record in self.timer.steady.get(stage, {}).values())
@@ -118,16 +151,16 @@ class Projection:
         return math.fsum(self._sum(*path) for path in self.seconds if path[:-1] == outer)
 
 
-def _measured_clips(data: RunData, *, with_val: bool = False) -> int:
-    return len(data.train_slice) + len(data.heldout) + (len(data.splits["val"]) if with_val else 0)
+def _measured_clips(data: ClipCounts, *, with_val: bool = False) -> int:
+    return data.train_slice + data.heldout + (data.splits["val"] if with_val else 0)
 
 
-def _fitted_clips(data: RunData) -> int:
-    return min(len(data.train), CHOICE_CLIPS) + min(len(data.heldout), CHOICE_CLIPS)
+def _fitted_clips(data: ClipCounts) -> int:
+    return min(data.train, CHOICE_CLIPS) + min(data.heldout, CHOICE_CLIPS)
 
 
-def _scored_clips(data: RunData) -> int:
-    return len(data.heldout) + sum(map(len, data.splits.values()))
+def _scored_clips(data: ClipCounts) -> int:
+    return data.heldout + sum(data.splits.values())
 
 
 def job_s(seconds: Mapping[str, float], needs: Mapping[str, Collection[str]], *, workers: int) -> float:

@@ -9,12 +9,15 @@ import torch
 
 from gblend.config import TrainConfig
 from gblend.data.batches import passes_per_epoch, steps_per_epoch
+from gblend.dry_run.saves import Save, SaveKind
 from gblend.errors import JobError
 from gblend.networks import distributed
 from gblend.process.phases import phase
 from gblend.runs.checkpoints import CheckpointManager
 from gblend.runs.make_trainer import RunSetup, TrainerParts
+from gblend.runs.run_state import RunState
 from gblend.runs.runner import Runner
+from gblend.runs.saver import RunSaver
 from gblend.runs.step_monitor import StepMonitor
 from gblend.runs.tracking.loggers import RunLog
 from gblend.runs.trainer import Trainer
@@ -68,12 +71,18 @@ class StepTimer(StepMonitor):
     total_s: dict[StepStage, float] = field(default_factory=dict)
     clips: dict[StepStage, int] = field(default_factory=dict)
     """The time and the clips of all steps of each stage."""
+    step_s: float = 0.0
+    gradient_bytes: int = 0
+    """The time and the gradients of a step of the run's own model, in its last epoch."""
+    has_ended_probe: bool = False
+    """Whether the latest step was the last of a probe."""
     _first_wait_s: float = 0.0
 
     def count_step(self, state: TrainState, stage: StepStage) -> None:
         """Count a step, and raise `JobError` for a loss that is not finite."""
         super().count_step(state, stage)
         step = self._traces[-1]
+        self.has_ended_probe = stage == "probes" and step.epoch.is_integer()
         if state.step != self.loaders and not step.epoch.is_integer():
             return
         self.total_s[stage] = self.total_s.get(stage, 0.0) + seconds_between(self._traces[0].marks[0], step.marks[-1])
@@ -84,6 +93,11 @@ class StepTimer(StepMonitor):
         require_finite(record.loss)
         branches = tuple(name for learner in state.learners for name in learner.model.branches)
         self.steady.setdefault(stage, {})[branches] = record
+        if stage == "epochs":
+            self.step_s = step.clips / record.clips_per_s
+            self.gradient_bytes = sum(
+                each.nbytes for each in state.learners[0].model.parameters() if each.requires_grad
+            )
         wait_s = record.waiting_fraction * clips / record.clips_per_s
         if state.step <= self.loaders:
             self._first_wait_s = wait_s
@@ -93,22 +107,42 @@ class StepTimer(StepMonitor):
 
 
 @dataclass(kw_only=True)
+class ShortSaver(RunSaver):
+    """Also saves at the end of each probe, whose checkpoints are the largest, and records all saves."""
+
+    timer: StepTimer
+    tried: dict[SaveKind, list[Save]]
+
+    def count_step(self) -> bool:
+        """Count a step, and return whether to save."""
+        return super().count_step() or self.timer.has_ended_probe
+
+    def save(self, run: RunState) -> None:
+        """Write and record a checkpoint."""
+        super().save(run)
+        assert self.checkpoints is not None
+        save = Save(seconds=self.saves_s[run.step_stage][-1], size_bytes=sum(self.checkpoints.written_bytes[-1:]))
+        self.tried.setdefault((run.step_stage, run.train_state.epoch > 0), []).append(save)
+
+
+@dataclass(kw_only=True)
 class ShortRunner(Runner):
     """Trains a run on a sample of ``clips`` training clips. Its files have the settings of the real run."""
 
     clips: int
     timer: StepTimer
-    checkpoint_bytes: list[int] = field(default_factory=list)
-    """Gets the size of each checkpoint, on worker 0."""
+    saves: dict[SaveKind, list[Save]] = field(default_factory=dict)
+    """Gets the checkpoints. Only worker 0 knows their sizes."""
 
     def _make_trainer(self, run: RunSetup, parts: TrainerParts) -> Trainer:
         config = shorten(run.config, clips=self.clips, sampled_clips=len(run.data.train))
+        assert "saver" in parts
+        saver = ShortSaver(checkpoints=parts["saver"].checkpoints, timer=self.timer, tried=self.saves)
         with phase(SETUP):
-            return super()._make_trainer(run, parts | TrainerParts(config=config, step_monitor=self.timer))
+            return super()._make_trainer(run, parts | TrainerParts(config=config, step_monitor=self.timer, saver=saver))
 
     def _train(self, run: RunSetup, saved: CheckpointManager, log: RunLog) -> Trainer:
         super()._train(run, saved, log)
-        self.checkpoint_bytes += saved.written_bytes
         with phase("loading a checkpoint"):
             gc.collect()  # A GPU may have no room for two models.
             if saved.newest() is None:

@@ -6,6 +6,8 @@ versions are refused.
 """
 
 import logging
+from collections.abc import Iterator
+from contextlib import contextmanager
 
 import torch
 from torch import nn
@@ -61,6 +63,16 @@ def prepare_cudnn(network: nn.Module, compute: ComputeConfig) -> None:
         require_working_cudnn(network)
     if on_gpu:
         torch.backends.cudnn.benchmark = compute.cudnn == "benchmark"
+
+
+@contextmanager
+def restoring_cudnn() -> Iterator[None]:
+    """Undo `prepare_cudnn` after a ``with`` block, because the process may be the user's."""
+    benchmark = torch.backends.cudnn.benchmark
+    try:
+        yield
+    finally:
+        torch.backends.cudnn.benchmark = benchmark
 
 
 def require_working_cudnn(network: nn.Module) -> None:

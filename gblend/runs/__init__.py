@@ -19,7 +19,7 @@ Before the first step:
 
 During training:
 
-    saver.py               writes run_state.py to checkpoints.py
+    saver.py               writes run_state.py to checkpoints.py, as often as save_rule.py allows
     history.py             measures every epoch; learning_check.py warns of a run that does not learn
     model_selection.py     chooses the epoch whose model the run keeps
     recorder.py            hands the records to tracking/, and the time left to progress.py

@@ -32,6 +32,7 @@ from gblend.schemas.features import fingerprint_of
 from gblend.storage.documents import write_json
 from gblend.storage.files import Store, delete, list_directory, make_parent, read_bytes, write_bytes
 from gblend.storage.own_files import delete_own
+from gblend.storage.uploads import open_for_writing
 from gblend.training.train_state import APPENDED, State, merge_per_worker, split_per_worker
 
 logger = logging.getLogger(__name__)
@@ -260,10 +261,13 @@ def save_state(state: State, path: str) -> tuple[int, str]:
 
     def save(fs: Any, name: str) -> tuple[int, str]:
         make_parent(fs, name)
-        with fs.open(name, "wb") as file:
+        with open_for_writing(fs, name) as file:
             hashing_file = _HashingFile(file)
             with io.BufferedWriter(hashing_file, WRITE_BYTES) as buffer:  # PyTorch writes a few bytes at a time.
-                torch.save(state, buffer)
+                try:
+                    torch.save(state, buffer)
+                except RuntimeError as error:  # After a failed write, PyTorch fails again when it closes its archive.
+                    raise error.__context__ or error from None
         return hashing_file.size, hashing_file.digest.hexdigest()
 
     return Store(path).change("", save)
@@ -321,7 +325,7 @@ class _HashingFile(io.RawIOBase):
     """Passes writes on to a file, and computes the size and SHA-256 of what is written."""
 
     def __init__(self, file: Any) -> None:
-        self.file = file  # Any file object of fsspec, which has `write`.
+        self.file = file
         self.size = 0
         self.digest = hashlib.sha256()
 

@@ -15,6 +15,7 @@ from torch.autograd.graph import saved_tensors_hooks
 from gblend.config import ComputeConfig, TrainConfig
 from gblend.config.custom_code import MOVE_TO_MODULE, require_importable
 from gblend.data.batches import training_batches
+from gblend.data.clip_counts import ClipCounts
 from gblend.data.clip_lengths import short_clip_notes
 from gblend.data.run_data import RunData, load_run_data
 from gblend.data.shared_loader import LoaderSettings
@@ -101,6 +102,7 @@ class Plan:
     """Tells the plan's runs from runs of other plans with the same methods and seeds, in messages and log services."""
     group: str = ""
     """Directory of the comparison or the search that its runs belong to, if any."""
+    clips: ClipCounts | None = None
     facts: RunFacts | None = None
     """For the warnings about unused settings. None if all runs have finished, because no model is made then."""
 
@@ -209,6 +211,7 @@ def make_plan(
         leaks=tuple(leaks),
         start=start,
         group=group,
+        clips=ClipCounts.of(loaded),
         facts=_run_facts(loaded, networks) if networks else None,
     )
 

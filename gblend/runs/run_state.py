@@ -28,6 +28,7 @@ from gblend.runs.progress import Refit, RunStatus
 from gblend.runs.step_monitor import StepMonitor
 from gblend.schedule import super_epoch_at
 from gblend.schemas.run import EpochRecord, EstimateRecord, HeadScore, epoch_record
+from gblend.schemas.steps import StepStage
 from gblend.storage.documents import field_values
 from gblend.training.loop import EpochRange, begin_refit
 from gblend.training.snapshots import LossSnapshot
@@ -187,6 +188,19 @@ class RunState:
     def refitted(self) -> BlendModel | None:
         """The branch with the refitted fused head."""
         return None if self.refit_state is None else self.refit_state.learners[0].model
+
+    @property
+    def stepping_state(self) -> TrainState:
+        """What the present steps train: the refitted head, the probes, or the model of the run."""
+        probes = self.estimator.probes
+        return self.refit_state or (probes and probes.train_state) or self.train_state
+
+    @property
+    def step_stage(self) -> StepStage:
+        """The stage of these steps."""
+        if self.refit_state is not None:
+            return "refit"
+        return "epochs" if self.stepping_state is self.train_state else "probes"
 
     @property
     def status(self) -> RunStatus:

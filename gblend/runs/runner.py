@@ -22,6 +22,7 @@ from gblend.estimation.probes import SubmitProbes
 from gblend.methods import RunSpec, find_method, needed_runs
 from gblend.methods.own_settings import with_own_settings
 from gblend.networks import distributed
+from gblend.networks.prepare import restoring_cudnn
 from gblend.process.durations import Report
 from gblend.process.logs import redirect_log
 from gblend.process.phases import phase
@@ -118,7 +119,8 @@ class Runner:
         """
         own = copy.copy(self)
         own.config = with_own_settings(spec.method, self.config)
-        with redirect_log(self.say), using_gpu_memory(self.device, own.config, clips=len(self.data.train)):
+        clips = len(self.data.train)
+        with redirect_log(self.say), restoring_cudnn(), using_gpu_memory(self.device, own.config, clips=clips):
             return own._run(spec, directory, needed or {})
 
     def _run(self, spec: RunSpec, directory: str, needed: Mapping[str, str]) -> RunResult:
@@ -226,7 +228,7 @@ class Runner:
             if self.config.precision == "bf16" and (warning := slow_bf16_warning(self.device)):
                 logger.warning(warning)
         parts = TrainerParts(
-            saver=RunSaver(checkpoints=saved, every_steps=self.compute.checkpoint_every),
+            saver=RunSaver(checkpoints=saved, every_steps=self.compute.checkpoint_every, title=title),
             divergence=DivergenceCheck(after_overflow=partial(keep_last_finite, saved, run.directory, title=title)),
             recorder=recorder,
             submit_probes=self.elsewhere,
@@ -236,6 +238,7 @@ class Runner:
         with closing(self._make_trainer(run, parts)) as trainer:
             if resumed is not None:
                 trainer.load_state_dict(resumed)
+                del resumed  # With probes, it has several times the size of the model.
                 if recorder is not None:
                     logger.info(f"{title} was stopped and goes on: {trainer.status}")
             with recorder.recording(trainer) if recorder else nullcontext():

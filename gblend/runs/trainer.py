@@ -232,19 +232,15 @@ class Trainer(FormerMembers, RunState):
         )
 
     def _count_step(self) -> None:
-        state, stage = self.train_state, "epochs"
-        if self.refit_state is not None:
-            state, stage = self.refit_state, "refit"
-        elif (probes := self.estimator.probes) is not None and probes.train_state is not None:
-            state, stage = probes.train_state, "probes"
-        record = self.monitor.count_step(state, stage)
+        state = self.stepping_state
+        record = self.monitor.count_step(state, self.step_stage)
         is_due = self.saver.count_step()
         if is_due or (record is not None and not all(map(math.isfinite, record.loss.values()))):
             self.divergence.update(state)
         if self.recorder is not None:
             self.recorder.progress.count_step(self.status)
         if is_due and not state.has_diverged:
-            self.save()
+            self.saver.save_if_worthwhile(self)
 
     def _call_after_epoch(self) -> None:
         if self.is_trained and self._selection.rule != "best":
@@ -283,5 +279,5 @@ class Trainer(FormerMembers, RunState):
             submit_probes=self.submit_probes,
             announce=lambda epochs: recorder and recorder.progress.announce_probes(epochs, self.status),
             after_step=self._count_step,
-            after_epoch=self.save,
+            after_epoch=lambda: self.saver.save_if_worthwhile(self),
         )

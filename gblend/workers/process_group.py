@@ -2,7 +2,7 @@
 
 Gloo listens on the address of the host name, which Debian and Ubuntu resolve to 127.0.1.1. So each worker names the
 interface that has its Ray address. Runs on GPUs use NCCL alone, for which Ray Train sets no interface either. NCCL
-keeps its own choice, which ignores host names, prefers InfiniBand, and may come from ``nccl.conf``.
+keeps its own choice, which ignores host names, prefers RDMA if it finds libibverbs, and may come from ``nccl.conf``.
 
 Ray Train always lets workers meet at a ``TCPStore``, which listens on all interfaces and asks for no token. On a
 cluster that listens on loopback alone, such as the private one, they meet at a file instead.

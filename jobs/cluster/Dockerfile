@@ -12,9 +12,10 @@
 ARG BASE=rayproject/ray:2.61.0-py311-cpu
 FROM ${BASE}
 
-# For torch.compile. The base takes it away again where there is no CUDA.
+# g++ is for torch.compile; the base takes it away again where there is no CUDA. Without the RDMA libraries, NCCL uses
+# TCP between nodes. They have not been tried on a network with RDMA, and EFA also needs the plugin aws-ofi-nccl.
 RUN sudo apt-get update \
-    && sudo apt-get install -y --no-install-recommends g++ \
+    && sudo apt-get install -y --no-install-recommends g++ ibverbs-providers libibverbs1 librdmacm1 \
     && sudo rm -rf /var/lib/apt/lists/*
 
 # What gblend needs, before gblend: a change of ours then leaves these gigabytes as they are.

@@ -1,45 +1,34 @@
 """On a clock that counts the clips in encoders, a dry run projects the time of the real run."""
 
 import random
-import time
 
 import numpy as np
+import pyarrow as pa
+import pyarrow.parquet as pq
 import pytest
 import torch
 
 import gblend as gb
+from gblend.config.train_config import Auto
 from gblend.data.batches import batch_sizes, training_loader
 from gblend.data.shared_loader import LoaderSettings, SharedLoader
 from gblend.dry_run.sample import count_clips, sample_data
-from gblend.networks.tensor_encoders import PooledMlp
 from tests.support.cases import seeds
-
-
-def write_data(out, clips):
-    labels = np.arange(clips) % 3
-    rng = np.random.default_rng(0)
-    return gb.Dataset.from_arrays({name: rng.normal(np.eye(3)[labels]) for name in "ab"}, labels, out=out).path
+from tests.support.counting_clock import counting_clock, write_data
 
 
 @pytest.fixture
-def clock(monkeypatch):
-    now = [0.0]
-
-    def count(module, inputs):
-        if isinstance(module, PooledMlp):
-            now[0] += len(inputs[0]) * (3 if module.training else 1)
-
-    monkeypatch.setattr(time, "perf_counter", lambda: now[0])
-    with torch.nn.modules.module.register_module_forward_pre_hook(count):
-        yield now
+def clock():
+    with counting_clock() as counting:
+        yield counting
 
 
 def project_and_train(data, config, clock, *, loaders=0, **options):
     options["compute"] = gb.ComputeConfig(in_process=True, loader_processes=loaders)
     estimate = gb.fit(data, config, dry_run=True, **options)
-    clock[0] = 0.0
+    clock.now_s = 0.0
     gb.fit(data, config, **options)
-    return estimate.seconds, clock[0]
+    return estimate.seconds, clock.now_s
 
 
 @pytest.mark.slow
@@ -61,6 +50,55 @@ def test_the_projection_counts_the_work_of_the_real_run(seed, tmp_path, clock):
 
 
 @pytest.mark.slow
+@pytest.mark.parametrize("seed", seeds(4))
+def test_it_counts_slow_saves_by_the_rule_of_the_trainer(seed, tmp_path, clock):
+    rng = random.Random(seed)
+    model_s = rng.choice([0.1, 17, 53, 1001])
+    clock.save_s = lambda state: model_s * sum(name.endswith(".parameters") for name in state)
+    settings = {"epochs": 4, "min_epoch_steps": 0, "batch_size": 32, "model.tensor_width": 128}
+    settings |= {"blend.first_epochs": 2, "blend.next_epochs": 2, "blend.refit_epochs": rng.randint(0, 1)}
+    config = gb.recipes.features().with_settings(settings)
+    every = [Auto(4), Auto(7), 7, 0][seed % 4]  # The default interval, in proportion to these epochs.
+    options = {
+        "method": "online",
+        "out": tmp_path / "run",
+        "compute": gb.ComputeConfig(in_process=True, checkpoint_every=every),
+    }
+    data = write_data(tmp_path / "data", 800)
+    estimate = gb.fit(data, config, dry_run=True, **options)
+    vars(clock).update(now_s=0.0, saves=[], peak_bytes=0)
+    gb.fit(data, config, **options)
+    (row,) = estimate.methods
+    # Batches differ by a clip, which can move a save to the next occasion.
+    assert row.saving_fraction * row.seconds == pytest.approx(sum(each.seconds for each in clock.saves), rel=0.1)
+    assert estimate.seconds == pytest.approx(clock.now_s, rel=0.02)
+    assert estimate.checkpoint_bytes == pytest.approx(clock.peak_bytes, rel=0.1)
+
+
+@pytest.mark.slow
+def test_each_fold_counts_with_its_own_clips(tmp_path, clock):
+    labels = np.arange(600) % 2
+    table = {"id": [f"c{at}" for at in range(600)], "label": labels, "split": ["train"] * 600}
+    table |= {
+        "a": list(np.random.default_rng(0).normal(np.eye(2)[labels])),
+        "site": np.repeat(range(4), [300, 200, 50, 50]),
+    }
+    pq.write_table(pa.table(table), path := tmp_path / "table.parquet")
+    data = gb.preprocess(gb.Manifest.from_table(path, videos=path), out=tmp_path / "data")
+    config = gb.recipes.features().with_settings({"epochs": 3, "min_epoch_steps": 0, "modalities": ("a",)})
+    options = {
+        "methods": ["uni:a"],
+        "folds": "site",
+        "out": tmp_path / "out",
+        "compute": gb.ComputeConfig(in_process=True),
+    }
+    estimate = gb.compare(data, config, dry_run=True, **options)
+    clock.now_s = 0.0
+    gb.compare(data, config, **options)
+    assert sum(row.seconds for row in estimate.methods) == pytest.approx(clock.now_s, rel=0.01)
+
+
+@pytest.mark.slow
 def test_so_it_does_if_the_heads_are_fitted_first(tmp_path, clock):
     settings = {"epochs": 2, "min_epoch_steps": 0, "batch_size": 8, "model.head_init": "regression"}
     config = gb.recipes.features().with_settings(settings | {"model.tensor_width": 4})
@@ -75,10 +113,10 @@ def test_and_if_ten_loaders_share_a_store_so_that_their_batches_arrive_together(
     load = SharedLoader.batches
 
     def load_in_rounds(self, name, modalities, indices):
-        started_s = clock[0]
+        started_s = clock.now_s
         for at, batch in enumerate(load(self, name, modalities, indices)):
             if indices[at][1] is not None:
-                clock[0] = max(clock[0], started_s + batch_s * min(len(indices), 10 * (at // 10 + 1)))
+                clock.now_s = max(clock.now_s, started_s + batch_s * min(len(indices), 10 * (at // 10 + 1)))
             yield batch
 
     monkeypatch.setattr(SharedLoader, "batches", load_in_rounds)

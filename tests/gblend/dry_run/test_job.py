@@ -4,6 +4,7 @@ import json
 import subprocess
 import sys
 import time
+from dataclasses import replace
 from functools import partial
 
 import numpy as np
@@ -11,6 +12,7 @@ import pytest
 from torch.optim.optimizer import register_optimizer_step_post_hook
 
 import gblend as gb
+from gblend.dry_run.task import DryRunTask
 from gblend.jobs.cli import main
 from gblend.methods.names import BUILT_IN
 from tests.support.interrupted_runs import SAVED, stop_before
@@ -130,17 +132,70 @@ def test_the_command_removes_what_a_killed_one_left_and_prints_json(data, tmp_pa
         while job.poll() is None and not any(tmp_path.glob("*/*/*/config.json")):
             time.sleep(0.01)
         job.kill()
-    assert [path.name for path in tmp_path.iterdir()] == ["run.dry-run"]
-    (tmp_path / "run.dry-run/mine.txt").write_text("mine")
+    assert (tmp_path / "run/.gblend-dry-run").is_dir()
+    (tmp_path / "run/mine.txt").write_text("mine")
     assert main([*command, "--json"]) == 0
     printed = json.loads(capsys.readouterr().out)
     assert (printed["is_upper_bound"], printed["methods"][0]["method"]) == (True, "equal")
-    assert [path.name for path in contents(tmp_path)] == ["run.dry-run", "mine.txt"]
+    assert [path.name for path in contents(tmp_path)] == ["run", "mine.txt"]
 
 
-def test_the_root_of_a_bucket_is_refused(data, s3_bucket):
-    with pytest.raises(gb.InputError, match="is the top of its storage"):
-        gb.fit(data, CONFIG, out=f"s3://{s3_bucket}", dry_run=True)
+def test_so_does_the_real_job(data, tmp_path):
+    (tmp_path / ".gblend-dry-run/equal-s0").mkdir(parents=True)
+    gb.fit(data, CONFIG, method="uni:a(epochs=1)", out=tmp_path, compute=HERE)
+    assert not [*tmp_path.glob(".*")]
+
+
+def test_the_root_of_a_bucket_is_accepted(data, s3_bucket, s3_client):
+    assert gb.fit(data, CONFIG, method="uni:a", out=f"s3://{s3_bucket}", compute=HERE, dry_run=True).seconds > 0
+    assert "Contents" not in s3_client.list_objects_v2(Bucket=s3_bucket)
+
+
+@pytest.mark.parametrize("job", [gb.fit, gb.compare])
+@pytest.mark.parametrize("name", ["file", "file/run", "dangling"])
+def test_it_refuses_an_out_as_the_real_job_does(data, tmp_path, job, name):
+    (tmp_path / "file").touch()
+    (tmp_path / "dangling").symlink_to("not-mounted/run")
+    errors = set()
+    for dry_run in (False, True):
+        with pytest.raises(gb.InputError, match="cannot be written") as refusal:
+            job(data, CONFIG, out=tmp_path / name, compute=HERE, dry_run=dry_run)
+        errors.add(str(refusal.value))
+    assert len(errors) == 1
+
+
+def test_a_link_to_an_empty_directory_stays(data, tmp_path):
+    (tmp_path / "storage").mkdir()
+    (tmp_path / "run").symlink_to("storage")
+    before = contents(tmp_path)
+    gb.fit(data, CONFIG, method="uni:a", out=tmp_path / "run", compute=HERE, dry_run=True)
+    assert contents(tmp_path) == before
+
+
+@pytest.mark.parametrize(
+    ("figures", "note"),
+    [
+        ({"all_reduce_fraction": 0.6}, "one node, or connect the nodes by RDMA"),
+        ({"gpu_free_bytes": 10**9}, "nearly full"),
+        ({}, None),
+    ],
+)
+def test_notes_name_a_slow_network_and_a_gpu_that_is_full_of_more_than_tensors(
+    data, tmp_path, monkeypatch, figures, note
+):
+    measure = DryRunTask._estimate
+    usual = {"gpu_memory_bytes": 16 * 10**9, "gpu_capacity_bytes": 24 * 10**9, "gpu_free_bytes": 4 * 10**9}
+    usual |= {"all_reduce_fraction": 0.4, "waiting_fraction": 0.0}
+    monkeypatch.setattr(DryRunTask, "_estimate", lambda *arguments: replace(measure(*arguments), **usual | figures))
+    estimate = gb.fit(data, CONFIG, method="uni:a", out=tmp_path, compute=HERE, dry_run=True)
+    assert [note in each for each in estimate.notes[1:]] == [True] * bool(note)
+    assert {"all-reduce", "saves", "free"} < set(str(estimate).splitlines()[1].split())
+
+
+@pytest.mark.release
+def test_two_workers_time_an_all_reduce(data, tmp_path, ray_session):
+    (row,) = gb.fit(data, CONFIG, out=tmp_path, compute=gb.ComputeConfig(workers=2), dry_run=True).methods
+    assert 0 < row.all_reduce_fraction < 1  # A step has two all-reduces.
 
 
 def test_two_workers_must_end_with_the_same_parameters(data, tmp_path, ray_session):

@@ -1,0 +1,27 @@
+"""Which optional checkpoints are worth their time. The trainer follows this rule, and a dry run counts saves by it.
+
+A run always saves after each of its epochs, and when it has decided its loss weights. It also has an occasion to save
+after every ``checkpoint_every`` steps, and after an epoch of probes. The result does not depend on which it takes.
+"""
+
+from collections.abc import Sequence
+from statistics import median_low
+
+from gblend.config.train_config import Auto
+
+SAVING_FRACTION = 0.05
+"""The part of the time that slow optional saves may take."""
+
+QUICK_SAVE_S = 1.0
+
+
+def least_work_s(checkpoint_every: int, saves_s: Sequence[float]) -> float:
+    """Return how long a run trains before it takes an occasion, given the durations of earlier saves in this stage.
+
+    The median of the last three counts, so that one outage of a store does not suspend saving for hours.
+
+    >>> [least_work_s(Auto(200), saves_s) for saves_s in ([], [0.5], [10.0], [10.0, 300.0])], least_work_s(200, [10.0])
+    ([0.0, 0.0, 190.0, 190.0], 0.0)
+    """
+    save_s = median_low(saves_s[-3:] or [0.0])
+    return save_s / SAVING_FRACTION - save_s if isinstance(checkpoint_every, Auto) and save_s > QUICK_SAVE_S else 0.0
