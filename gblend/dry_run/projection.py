@@ -58,6 +58,8 @@ class Projection:
                 if epoch:  # Between two groups of probes, the state has no probe.
                     counter.save_if_worthwhile("probes" if epoch % probe_epochs else "epochs")
                 counter.train_epoch("probes", steps=self._steps("probes"), seconds=self._steps_s("probes") / groups)
+                if blend.probe_end == "best-v":
+                    counter.work_s += self._probe_measurement_s() / groups
             counter.save("epochs")
             self._count_saves(counter, "epochs", epochs=length)
         self._count_saves(counter, "refit", epochs=self._refit_epochs())
@@ -102,7 +104,7 @@ class Projection:
             return len(lengths) * self.seconds["probes",][-1]
         groups = len(self.timer.steady["probes"])
         measurements = self.seconds["probes", "measurement"]
-        measurement_s = sum(measurements[-groups:]) * _measured_clips(self.data) / _measured_clips(self.sample)
+        measurement_s = self._probe_measurement_s()
         epoch_s = self._epoch_s("probes", tried_epochs=len(measurements) // groups)
         epochs = self.method.probe_epochs(self.config)
         probes_s = epochs * epoch_s + (epochs if blend.probe_end == "best-v" else len(lengths)) * measurement_s
@@ -112,6 +114,11 @@ class Projection:
             )
             probes_s *= blend.probe_length(lengths[0]) / max(1, epochs) if blend.staleness else 1.0
         return probes_s
+
+    def _probe_measurement_s(self) -> float:
+        """Return the time to measure all probes once."""
+        last_s = self.seconds["probes", "measurement"][-len(self.timer.steady["probes"]) :]
+        return sum(last_s) * _measured_clips(self.data) / _measured_clips(self.sample)
 
     def _refit_epochs(self) -> int:
         if "refit" not in self.timer.steady:

@@ -30,8 +30,9 @@ class SaveCounter:
     tried: Mapping[SaveKind, Sequence[Save]]
     every_steps: int
     saves: list[Save] = field(default_factory=list)
+    work_s: float = 0.0
+    """The time since the last save."""
     _saves_s: dict[StepStage, list[float]] = field(default_factory=lambda: defaultdict(list))
-    _work_s: float = 0.0
     _has_stepped: bool = False
 
     def train_epoch(self, stage: StepStage, *, steps: int, seconds: float) -> None:
@@ -40,13 +41,13 @@ class SaveCounter:
         occasions = steps // self.every_steps if self.every_steps else 0
         interval_s = seconds * self.every_steps / steps
         for _ in range(occasions):
-            self._work_s += interval_s
+            self.work_s += interval_s
             self.save_if_worthwhile(stage)
-        self._work_s += seconds - occasions * interval_s
+        self.work_s += seconds - occasions * interval_s
 
     def save_if_worthwhile(self, stage: StepStage) -> None:
         """Count an optional save."""
-        if self._work_s >= least_work_s(self.every_steps, self._saves_s[stage]):
+        if self.work_s >= least_work_s(self.every_steps, self._saves_s[stage]):
             self.save(stage)
 
     def save(self, stage: StepStage) -> None:
@@ -55,7 +56,7 @@ class SaveCounter:
         seconds = median(each.seconds for each in tried)
         self.saves.append(Save(seconds=seconds, size_bytes=max(each.size_bytes for each in tried)))
         self._saves_s[stage].append(seconds)
-        self._work_s = 0.0
+        self.work_s = 0.0
 
 
 def peak_bytes(sizes_bytes: Sequence[int]) -> int:

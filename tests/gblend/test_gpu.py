@@ -32,7 +32,7 @@ from tests.support.custom_loop import HELDOUT, TRAINING, net
 from tests.support.feature_tables import noisy_vectors, write_features
 from tests.support.interrupted_runs import stop_before
 from tests.support.memory_formats import OtherFormats
-from tests.support.noisy_dataset import train_on, write_noisy
+from tests.support.noisy_dataset import CONFIG as NOISY_CONFIG, train_on, write_noisy
 from tests.support.tiny import CLASSES, MODALITIES, tiny_config, tiny_data
 
 pytestmark = [
@@ -264,3 +264,13 @@ def test_a_run_is_fine_tuned_with_mixup_and_weighted_encoder_rates(tmp_path):
     run = gb.fit(data, config, method="online", init=source, out=tmp_path / "run", compute=compute)
     torch.testing.assert_close(losses_of(Path(run))[0], losses_of(Path(source))[-1], rtol=1e-2, atol=1e-2)
     assert run.scores["test"] > 0.6
+
+
+def test_a_dry_run_reads_the_free_memory_and_leaves_cudnn_as_it_was(tmp_path, monkeypatch):
+    monkeypatch.setattr(torch.backends.cudnn, "benchmark", True)
+    compute = ComputeConfig(in_process=True, gpus_per_worker=1.0)
+    data = write_noisy(tmp_path / "data")
+    config = NOISY_CONFIG.with_settings({"modalities": ("rgb", "logmel")})
+    (row,) = gb.fit(data, config, method="online", out=tmp_path / "run", compute=compute, dry_run=True).methods
+    assert 0 < row.gpu_free_bytes <= torch.cuda.mem_get_info()[0]
+    assert torch.backends.cudnn.benchmark
