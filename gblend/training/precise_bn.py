@@ -29,7 +29,7 @@ def trained_norms(model: nn.Module) -> list[_BatchNorm]:
     with eval_mode(model):  # At its end, every layer returns to its mode.
         set_modes(model)
         norms = [part for part in model.modules() if isinstance(part, _BatchNorm)]
-        return [norm for norm in norms if norm.training and norm.track_running_stats]
+        return [norm for norm in norms if norm.training and norm.track_running_stats and norm.momentum != 0]
 
 
 @torch.no_grad()

@@ -79,3 +79,17 @@ def test_probes_leave_the_run_untouched(tmp_path):
     given = replace(config, blend=replace(config.blend, fixed_weights=estimate.weights))
     train_run(tmp_path / "fixed", "fixed", config=given)
     assert_same_parameters(tmp_path / "online", tmp_path / "fixed")
+
+
+def encoder_without_momentum(channels):
+    encoder = NormalizedEncoder(channels)
+    encoder.norm.momentum = 0.0
+    return encoder
+
+
+def test_a_momentum_of_0_freezes_the_statistics(tmp_path):
+    data, config = draw_run(0)
+    encoders = dict.fromkeys(data.modalities, f"{__name__}:encoder_without_momentum")
+    train_run(tmp_path, "equal", config=config.with_settings({"model.encoders.other": encoders}), data=data)
+    for name in data.modalities:
+        assert not parameters(tmp_path)[f"encoders.{name}.network.norm.running_mean"].any()
