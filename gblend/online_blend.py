@@ -20,7 +20,7 @@ from torch import nn
 from torch.nn.parallel import DistributedDataParallel
 
 from gblend.config import BlendConfig
-from gblend.data.randomness import preserve_random_state, seed_generators, seed_of
+from gblend.data.randomness import preserve_random_state
 from gblend.errors import InputError
 from gblend.estimation.custom_network import (
     Forward,
@@ -32,7 +32,17 @@ from gblend.estimation.custom_network import (
     measure_samples,
     tensor_versions,
 )
-from gblend.estimation.custom_ranks import broadcast_buffers, find_ddp, join_ranks, require_all_samples, wrap_like
+from gblend.estimation.custom_ranks import (
+    LocalWrapper,
+    broadcast_buffers,
+    find_ddp,
+    join_ranks,
+    require_all_samples,
+    seed_probe,
+    warn_if_alone,
+    with_wrapper_on_demand,
+    wrap_like,
+)
 from gblend.networks import distributed
 from gblend.sample_losses import PAPER_RULES, Part, SampleLosses, gb_estimate, require_supported
 from gblend.schedule import super_epoch_at, super_epochs
@@ -128,7 +138,8 @@ class OnlineBlend:
     """Random generators of your own that training uses, such as that of a data loader. They are restored after each
     estimate, like the global ones."""
     seed: int = 0
-    """Seed of the global random generators in probes. All probes of an estimate start with the same random state."""
+    """Seed of the global random generators in probes. All probes of an estimate start with the same random state.
+    Ranks whose generators differ in the run get different seeds."""
     estimates: list[EstimateRecord] = field(default_factory=list)
     """All estimates so far, with O, G, OGR, standard errors and warnings."""
 
@@ -175,6 +186,7 @@ class OnlineBlend:
         if (ddp := find_ddp(network)) is not None:
             network = ddp.module
             require_all_samples(self.valid_batches)
+            warn_if_alone(ddp)
         versions = tensor_versions(network)
         with preserve_random_state(self.generators):
             start = self._measure(copy_model(network), ddp)
@@ -221,9 +233,12 @@ class OnlineBlend:
         ddp: DistributedDataParallel | None,
     ) -> dict[Part, MeasuredHead]:
         """Train one head alone on a copy and measure it. The probes of all heads start with the same random state."""
+        make_branch = self.branch
+        if make_branch is not None and ddp is not None:
+            make_branch = with_wrapper_on_demand(make_branch, lambda _: ddp)
         with preserve_random_state(self.generators):
-            seed_generators(seed_of((self.seed, probe.start_epoch)))
-            branch = copy_branch(network, probe.head, branch=self.branch)
+            seed_probe((self.seed, probe.start_epoch), ddp)
+            branch = copy_branch(network, probe.head, branch=make_branch)
             devices = {parameter.device for parameter in branch.parameters()}
             self.train(branch if ddp is None else wrap_like(ddp, branch), probe)
             if len(devices) == 1:
@@ -245,9 +260,11 @@ class OnlineBlend:
 
     def _measure(self, network: nn.Module, ddp: DistributedDataParallel | None) -> dict[Part, dict[str, MeasuredHead]]:
         """Measure all heads of a copy on the training samples and on V."""
+        forward = self.forward
         if ddp is not None:
             broadcast_buffers(ddp, network)
+            forward = with_wrapper_on_demand(forward, LocalWrapper)
         return {
-            part: measure_samples(network, batches, forward=self.forward, loss=self.loss)
+            part: measure_samples(network, batches, forward=forward, loss=self.loss)
             for part, batches in self._batches.items()
         }

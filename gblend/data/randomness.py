@@ -5,8 +5,10 @@ generator (`Randomness`). So models that train side by side draw the same number
 around them is not affected.
 """
 
+import pickle
 import random
-from collections.abc import Iterator, Sequence
+import zlib
+from collections.abc import Callable, Iterator, Sequence
 from contextlib import contextmanager
 from dataclasses import dataclass, field
 
@@ -40,9 +42,7 @@ class Randomness:
     @contextmanager
     def in_use(self) -> Iterator[None]:
         """Give the generators the learner's state inside the context, and restore their previous state after it."""
-        generators = [torch.default_generator]  # torch.manual_seed would also seed the other devices
-        if self.device.type == "cuda":
-            generators.append(torch.cuda.default_generators[self.device.index])
+        generators = _generators_of(self.device)  # torch.manual_seed would also seed the other devices
         previous = [generator.get_state() for generator in generators]
         if self.states:
             for generator, state in zip(generators, self.states, strict=True):
@@ -79,6 +79,25 @@ def seed_generators(seed: int) -> None:
         generator.manual_seed(seed)
     random.seed(seed)
     np.random.seed(seed)  # noqa: NPY002
+
+
+def generator_checksums(device: torch.device) -> list[int]:
+    """Return a checksum of the state of each global generator: Python's, NumPy's, the CPU's and the device's."""
+    states = [pickle.dumps(random.getstate()), pickle.dumps(np.random.get_state())]  # noqa: NPY002
+    states += [generator.get_state().numpy().tobytes() for generator in _generators_of(device)]
+    return [zlib.crc32(state) for state in states]
+
+
+def seed_each_generator(seeds: Sequence[int], device: torch.device) -> None:
+    """Give the generators of `generator_checksums` a seed each."""
+    setters: list[Callable[[int], object]] = [random.seed, np.random.seed]
+    setters += [generator.manual_seed for generator in _generators_of(device)]
+    for set_seed, seed in zip(setters, seeds, strict=True):
+        set_seed(seed)
+
+
+def _generators_of(device: torch.device) -> list[torch.Generator]:
+    return [torch.default_generator, *([torch.cuda.default_generators[device.index]] if device.type == "cuda" else [])]
 
 
 def _torch_generators() -> list[torch.Generator]:

@@ -1,6 +1,8 @@
 """Probes of a user's `DistributedDataParallel` model: all ranks train them together, and join their measurements."""
 
-from collections.abc import Iterable, Mapping, Sequence
+import logging
+import time
+from collections.abc import Callable, Iterable, Mapping, Sequence
 from typing import Any
 
 import numpy as np
@@ -10,13 +12,46 @@ from torch import nn
 from torch.nn.parallel import DistributedDataParallel
 from torch.utils.data import DistributedSampler
 
+from gblend.data.randomness import generator_checksums, seed_each_generator, seed_generators, seed_of
 from gblend.errors import InputError
+
+logger = logging.getLogger(__name__)
 
 Losses = Mapping[str, np.ndarray]
 """The loss of every sample by head, masked where a sample has no label."""
 
 ROUNDING = 2**-7
 """Relative difference up to which two ranks have measured the same loss: the precision of bf16."""
+
+PATIENCE_S = 10.0
+"""Time after which a rank that waits for the others says so."""
+
+ARRIVALS_KEY = "gblend/weights_at"
+
+
+class WrappedBranch(DistributedDataParallel):
+    """Also has the attributes of its module, because ``train`` got a plain branch up to 0.9.0."""
+
+    def __getattr__(self, name: str) -> Any:
+        try:
+            return super().__getattr__(name)
+        except AttributeError:
+            if name == "module" or name.startswith("_"):
+                raise
+            return getattr(self.module, name)
+
+
+class LocalWrapper(nn.Module):
+    """Has a ``module`` as DDP does, but waits for no other rank."""
+
+    def __init__(self, module: nn.Module) -> None:
+        super().__init__()
+        self.module = module
+        self.training = module.training
+
+    def forward(self, *inputs: Any, **named: Any) -> Any:
+        """Call the module."""
+        return self.module(*inputs, **named)
 
 
 def find_ddp(network: nn.Module) -> DistributedDataParallel | None:
@@ -27,7 +62,70 @@ def find_ddp(network: nn.Module) -> DistributedDataParallel | None:
 
 def wrap_like(ddp: DistributedDataParallel, branch: nn.Module) -> DistributedDataParallel:
     """Wrap a branch for the ranks of a model. A probe trains one head, so the other parameters get no gradient."""
-    return DistributedDataParallel(branch, ddp.device_ids, process_group=ddp.process_group, find_unused_parameters=True)
+    if (wrapped := find_ddp(branch)) is not None:
+        return wrapped
+    return WrappedBranch(branch, ddp.device_ids, process_group=ddp.process_group, find_unused_parameters=True)
+
+
+def with_wrapper_on_demand(
+    callback: Callable[[nn.Module, Any], Any], wrap: Callable[[nn.Module], nn.Module]
+) -> Callable[[nn.Module, Any], Any]:
+    """Let a user's function read ``network.module``. It got the wrapper up to 0.9.0, and gets a plain module since."""
+
+    def call(network: nn.Module, argument: Any) -> Any:
+        try:
+            return callback(network, argument)
+        except AttributeError as error:
+            if error.name != "module":
+                raise
+        return callback(wrap(network), argument)
+
+    return call
+
+
+def warn_if_alone(ddp: DistributedDataParallel) -> None:
+    """Name the remedy unless all ranks arrive at their first estimate. They may only be late, so this is no error.
+
+    The ranks meet in the store of their group. In a collective, Gloo would abort the process without an exception.
+    """
+    group: Any = ddp.process_group
+    store = dist.distributed_c10d._get_process_group_store(group)
+    deadline_s = time.monotonic() + PATIENCE_S
+    arrivals = 1
+    try:
+        arrivals = store.add(ARRIVALS_KEY, 1)
+        while arrivals < group.size() and time.monotonic() < deadline_s:
+            time.sleep(0.01)
+            arrivals = store.add(ARRIVALS_KEY, 0)
+    finally:  # The store fails if the rank that serves it has ended.
+        if arrivals < group.size():
+            logger.warning(
+                f"warning: weights_at waits for all {group.size()} ranks, and only {arrivals} called it so far; pass "
+                "the DDP model on every rank, or model.module on one"
+            )
+
+
+def seed_probe(entropy: tuple[int, ...], ddp: DistributedDataParallel | None) -> None:
+    """Seed the global generators, so that ranks share random numbers in a probe exactly where they do in the run.
+
+    A random sampler needs other numbers on each rank, and a permutation that the ranks divide needs the same ones.
+    """
+    seed = seed_of(entropy)
+    if ddp is None:
+        seed_generators(seed)
+        return
+    own = generator_checksums(ddp.device)
+    by_generator = zip(*_gather(ddp, own), strict=True)
+    first_ranks = [of_ranks.index(checksum) for of_ranks, checksum in zip(by_generator, own, strict=True)]
+    seed_generators(seed)  # A model may span further devices.
+    seed_each_generator([seed_of((*entropy, rank)) if rank else seed for rank in first_ranks], ddp.device)
+
+
+def _gather(ddp: DistributedDataParallel, value: Any) -> list[Any]:
+    gathered: list[Any] = [None] * dist.get_world_size(ddp.process_group)
+    with torch.cuda.device(ddp.device if ddp.device.type == "cuda" else -1):  # NCCL sends from the current device.
+        dist.all_gather_object(gathered, value, ddp.process_group)
+    return gathered
 
 
 def broadcast_buffers(ddp: DistributedDataParallel, copy: nn.Module) -> None:
@@ -48,9 +146,7 @@ def join_ranks(ddp: DistributedDataParallel, times: Sequence[Losses], batches: I
     """
     heads = list(times[0])
     losses = np.ma.stack([np.ma.stack([of_time[head] for head in heads]) for of_time in times])  # (time, head, sample)
-    gathered: list[Any] = [None] * dist.get_world_size(ddp.process_group)
-    with torch.cuda.device(ddp.device if ddp.device.type == "cuda" else -1):  # NCCL sends from the current device.
-        dist.all_gather_object(gathered, (losses, _sample_indices(batches, losses.shape[-1])), ddp.process_group)
+    gathered = _gather(ddp, (losses, _sample_indices(batches, losses.shape[-1])))
     shares, indices = zip(*gathered, strict=True)
     joined = np.ma.concatenate(shares, axis=-1)
     if None not in indices:

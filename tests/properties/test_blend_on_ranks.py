@@ -2,7 +2,7 @@
 
 import pytest
 
-from tests.support.blend_ranks import LOADERS, estimates_of, on_two_ranks
+from tests.support.blend_ranks import LOADERS, UNWRAPPING, estimates_of, on_two_ranks
 from tests.support.cases import seeds
 
 pytestmark = pytest.mark.slow
@@ -45,3 +45,19 @@ def test_one_rank_with_a_plain_module_waits_for_no_other_and_is_warned(ranks):
 @pytest.mark.parametrize("cause", ["FSDP", "drop_last"])
 def test_every_rank_refuses_in_one_line(ranks, cause):
     assert all(cause in rank[cause] and "\n" not in rank[cause] for rank in ranks)
+
+
+@pytest.mark.parametrize("callback", UNWRAPPING)
+def test_a_callback_may_unwrap_the_model(ranks, callback):
+    assert_same(ranks[1][callback], estimates_of(0))
+
+
+@pytest.mark.parametrize("generator", ["torch", "numpy", "random"])
+def test_ranks_share_random_numbers_in_a_probe_where_they_do_in_the_run(ranks, generator):
+    first, second = (rank[generator] for rank in ranks)
+    assert [name for name in first if first[name] != second[name]] == [generator]
+
+
+def test_only_a_rank_that_waits_for_the_others_names_the_remedy(ranks):
+    assert [sum("model.module on one" in line for line in rank["late"]) for rank in ranks] == [1, 0]
+    assert not any("model.module on one" in line for rank in ranks for line in rank["log"])

@@ -1,9 +1,12 @@
 """`OnlineBlend` in a plain loop of PyTorch, in one process or on two ranks."""
 
+import copy
 import pickle
 import random
+import time
 from datetime import timedelta
 
+import numpy as np
 import pytest
 import torch
 import torch.distributed as dist
@@ -12,6 +15,7 @@ from torch.nn.parallel import DistributedDataParallel
 from torch.utils.data import DataLoader, DistributedSampler
 
 import gblend as gb
+from gblend.estimation import custom_ranks
 from gblend.process.logs import redirect_log
 
 LOADERS = {
@@ -21,6 +25,17 @@ LOADERS = {
     "uneven": lambda samples: DataLoader(samples[3:] if dist.get_rank() else samples[:3], 5),
 }
 """Ways to give the measured samples to the ranks."""
+
+
+UNWRAPPING = {
+    "branch": {"branch": lambda network, _: copy.deepcopy(network.module), "in_probe": lambda branch: branch.heads},
+    "branch that wraps": {
+        "branch": lambda network, _: DistributedDataParallel(copy.deepcopy(network.module), find_unused_parameters=True)
+    },
+    "forward": {"forward": lambda network, batch: (network.module(*batch[:2]), batch[2])},
+    "plain branch": {"branch": lambda network, _: copy.deepcopy(network) if type(network) is Net else None},
+}
+"""Callbacks as programs for 0.9.0 have them, and one for 0.10.0."""
 
 
 class Net(nn.Module):
@@ -39,7 +54,9 @@ def draw_samples(count):
     return [(*(torch.randn(2, 6) + signals[at % 3]), at % 3) for at in range(count)]
 
 
-def estimates_of(seed, *, loader=LOADERS["whole"], wrap=None, norm=nn.Identity):
+def estimates_of(
+    seed, *, loader=LOADERS["whole"], wrap=None, norm=nn.Identity, in_probe=lambda branch: None, **callbacks
+):
     """Train for two super-epochs. With ``wrap``, this rank has half of every batch."""
     torch.manual_seed(seed)
     training = draw_samples(32)
@@ -59,17 +76,59 @@ def estimates_of(seed, *, loader=LOADERS["whole"], wrap=None, norm=nn.Identity):
             sum(w * nn.functional.cross_entropy(logits[head], labels) for head, w in weights.items()).backward()
             optimizer.step()
 
+    def train_probe(branch, probe):
+        in_probe(branch)
+        train_epoch(branch, probe.weights)
+
     blend = gb.OnlineBlend(
         epochs=2,
-        train=lambda branch, probe: train_epoch(branch, probe.weights),
+        train=train_probe,
         train_batches=loader(training[:21]),
         valid_batches=loader(holdout),
         loss=nn.CrossEntropyLoss(reduction="none"),
         blend=gb.BlendConfig(first_epochs=1, next_epochs=1),
+        **callbacks,
     )
     for epoch in range(2):
         train_epoch(model, blend.weights_at(epoch, model))
     return blend.estimates
+
+
+def numbers_in_probes(differing):
+    """Return the first number of each generator in a probe, if the ranks have seeded one of them differently."""
+    numbers = []
+
+    def wrap(model):
+        for name, set_seed in {"torch": torch.manual_seed, "numpy": np.random.seed, "random": random.seed}.items():
+            set_seed(dist.get_rank() if name == differing else 0)
+        return DistributedDataParallel(model)
+
+    def draw(_):
+        numbers.append({"torch": torch.rand(1).item(), "numpy": np.random.rand(), "random": random.random()})  # noqa: NPY002
+
+    estimates_of(0, wrap=wrap, in_probe=draw)
+    return numbers[0]
+
+
+def warning_of_a_lone_rank(file):
+    """Rank 1 calls only after rank 0 has logged a line about it."""
+
+    def wrap(model):
+        model = DistributedDataParallel(model, process_group=dist.new_group())
+        deadline_s = time.monotonic() + 30
+        while dist.get_rank() and not file.exists() and time.monotonic() < deadline_s:
+            time.sleep(0.01)
+        return model
+
+    def log(line):
+        lines.append(line)
+        file.touch()
+
+    lines = []
+    with pytest.MonkeyPatch.context() as patch, redirect_log(log):
+        patch.setattr(custom_ranks, "PATIENCE_S", 0.1)
+        estimates_of(0, wrap=wrap)
+    return lines
 
 
 def on_two_ranks(seeds, directory):
@@ -91,6 +150,9 @@ def _work(rank, seeds, directory):
         for name, loader in LOADERS.items():
             outcomes[name] = [estimates_of(seed, loader=loader, wrap=ddp) for seed in seeds]
             outcomes[name, "BatchNorm"] = estimates_of(0, loader=loader, wrap=ddp, norm=nn.BatchNorm1d)
+    outcomes |= {name: estimates_of(0, wrap=ddp, **callbacks) for name, callbacks in UNWRAPPING.items()}
+    outcomes |= {name: numbers_in_probes(name) for name in ("torch", "numpy", "random")}
+    outcomes["late"] = warning_of_a_lone_rank(directory / "warned")
     mesh = dist.init_device_mesh("cpu", (2,))
     refused = {
         "FSDP": {"wrap": lambda model: fully_shard(model, mesh=mesh)},
