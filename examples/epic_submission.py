@@ -14,6 +14,8 @@ import json
 import sys
 import zipfile
 from collections.abc import Collection
+from dataclasses import replace
+from itertools import compress
 from pathlib import Path
 
 import numpy as np
@@ -23,6 +25,8 @@ import gblend as gb
 from gblend.data.run_data import RunData, join_clips, load_run_data
 from gblend.runs.finished_runs import read_run
 from gblend.runs.identity.dataset_location import find_dataset
+from gblend.runs.identity.leaks import seen_by
+from gblend.runs.identity.seen_clips import identify_stored_clips
 from gblend.runs.trained_network import stored_inputs
 from gblend.schemas.features import STORED_MODALITIES
 
@@ -42,16 +46,40 @@ def official_segments(annotations: Path, table: str) -> set[str]:
     return set(pd.read_csv(annotations / f"EPIC_100_{table}.csv")["narration_id"])
 
 
-def training_data(run: gb.Run) -> RunData:
-    """Open the dataset of a run, with the splits that it had during the training."""
-    return load_run_data(find_dataset(run.path, read_run(run.path).config), run.config)
+def open_data(run: gb.Run, annotations_file: str = "") -> RunData:
+    """Open the dataset of a run, with its present annotations or with former ones."""
+    config = replace(run.config, annotations_file=annotations_file)
+    return load_run_data(find_dataset(run.path, read_run(run.path).config), config)
+
+
+def own_segments(run: gb.Run) -> set[str]:
+    """Return the ids of the segments that a run itself has trained on."""
+    try:
+        data = open_data(run, run.config.annotations_file)
+    except gb.InputError:  # `preprocess --on-change redo` deletes former annotations.
+        return recognized_segments(run)
+    refitted = [clips for split, clips in data.splits.items() if split in run.config.blend.refit_splits]
+    return set(join_clips([data.train, *refitted]).index.clip_ids)
+
+
+def recognized_segments(run: gb.Run) -> set[str]:
+    """Return today's training segments and all others whose videos the run has seen, without those that it held out.
+
+    A repaired video has other bytes, so the run's record of its files alone would declare too little.
+    """
+    data = open_data(run)
+    print(f"The dataset has changed since {run.path} was trained, so segments that joined train later count, too.")
+    seen = seen_by(run.path)[0]
+    clips = identify_stored_clips(join_clips([data.train, data.heldout, *data.splits.values()]), [seen])
+    scored = [part for split, part in data.splits.items() if split not in run.config.blend.refit_splits]
+    is_scored = np.isin(clips.clip_ids, list(join_clips(scored).index.clip_ids) if scored else [])
+    return set(compress(clips.clip_ids, (~is_scored | seen.match(clips).same) & ~seen.was_held_out(clips)))
 
 
 def training_segments(run: gb.Run) -> set[str]:
     """Return the ids of the segments that a run or its source (``--init``) has trained on, without held-out ones."""
-    config, data = run.config, training_data(run)
-    refitted = [clips for split, clips in data.splits.items() if split in config.blend.refit_splits]
-    segments = set(join_clips([data.train, *refitted]).index.clip_ids)
+    config = run.config
+    segments = own_segments(run)
     if config.init:
         inputs = stored_inputs(config.init)
         if inputs is None:
@@ -158,7 +186,7 @@ def main(predictions: Path, annotations: Path, out: Path | None = None, sls_pt: 
     if out is not None:
         train, val = official_segments(annotations, "train"), official_segments(annotations, "validation")
         supervision = {
-            "sls_pt": pretraining_level(run.config, training_data(run).modalities, sls_pt),
+            "sls_pt": pretraining_level(run.config, open_data(run).modalities, sls_pt),
             "sls_tl": LABELLED_SEGMENTS,
             "sls_td": training_data_level(trained, train=train, val=val),
         }

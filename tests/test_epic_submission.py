@@ -172,3 +172,13 @@ def test_an_action_can_miss_the_top_five_although_verb_and_noun_are_among_them()
         for verb, noun in ((1, 1), (2, 2), (5, 4))
     ]
     assert [list(each.values()) for each in hits] == [[True, True, True], [True, True, False], [False, True, False]]
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize(("name", "level"), [("held-out", 3), ("both", 4)])
+def test_a_run_whose_annotations_were_deleted_declares_the_same(name, level, runs, annotations, tmp_path):
+    run = shutil.copytree(runs / name, tmp_path / name)
+    settings = json.loads((run / "config.json").read_text())
+    (run / "config.json").write_text(json.dumps(settings | {"annotations_file": f"annotations-{'0' * 16}.parquet"}))
+    assert example.training_segments(gb.load_run(run)) == example.training_segments(gb.load_run(runs / name))
+    assert submit(run, annotations, tmp_path / "out.zip")["sls_td"] == level

@@ -7,7 +7,7 @@ from contextlib import contextmanager
 
 import numpy as np
 
-from gblend.data.annotations import with_annotations
+from gblend.data.annotations import DRAWN_FOLDS, with_annotations
 from gblend.data.choose_window import CENTRAL, Views
 from gblend.data.clip_index import ClipIndex, resolve_modalities
 from gblend.data.fold_notes import fold_notes, rare_class_notes
@@ -15,10 +15,11 @@ from gblend.data.split import open_split
 from gblend.errors import InputError, StoreError
 from gblend.process.progress import progress
 from gblend.results.differences import ClipPredictions, Scoring
-from gblend.runs.evaluation_files import clip_scores_path, evaluation_path
+from gblend.runs.evaluation_files import SplitScores, clip_scores_path, evaluation_path
 from gblend.runs.finished_runs import FinishedRun
 from gblend.runs.identity.dataset_location import find_dataset
 from gblend.runs.identity.run_files import ANNOTATIONS_FILE
+from gblend.schemas import DatasetInfo
 from gblend.schemas.heads import heads_by_task, tasks_by_key
 from gblend.schemas.run import OUTPUTS_FILE, RunResult
 from gblend.scoring.block_metrics import TaskScores
@@ -75,7 +76,7 @@ class StoredPredictions:
         except InputError as error:
             self._why_no_predictions = self._why_no_predictions or str(error)
             return None
-        index = self._index(run, scoring.split)
+        index = self.clips_of(run, scoring.split)
         if index is not None and not _has_clips(index, outputs, clip_ids):
             self.why_no_groups = f"the dataset of {run.name} now has other clips or labels"
             index = None
@@ -102,8 +103,8 @@ class StoredPredictions:
         # Runs on folds have a note of their own on divided groups.
         runs = [run for run in self._runs.values() if not run.result.fold and split in run.result.scores]
         for run in {_clip_settings(run): run for run in runs}.values():
-            train = self._index(run, "train")
-            scored = self._index(run, split)
+            train = self.clips_of(run, "train")
+            scored = self.clips_of(run, split)
             if train and scored and (shared := train.groups.shared_with(scored.groups)):
                 notes.append(
                     f"{len(shared)} of the {len(set(scored.groups))} {split} groups are also in train, such as "
@@ -122,13 +123,13 @@ class StoredPredictions:
         runs = [run for run in self._runs.values() if run.result.fold and split in run.result.scores]
         # The classes of other annotations may differ.
         by_fold = {run.result.fold: run for run in runs if _clip_settings(run)[1:] == _clip_settings(runs[0])[1:]}
-        folds = [self._index(run, split) for run in by_fold.values()]
+        folds = [self.clips_of(run, split) for run in by_fold.values()]
         if not folds or not all(folds):  # `notes` reports a dataset that cannot be found.
             return []
         run = next(iter(by_fold.values()))
         data = self._data or find_dataset(run.directory, run.config)
         info = read_dataset_info(data)
-        info = with_annotations(data, info, run.config.get(ANNOTATIONS_FILE) or info.annotations)
+        info = _as_trained(run, data, info)
         by_class = {key: task for key, task in tasks_by_key(info.tasks).items() if metrics.get(key) != ACCURACY}
         # Runs of earlier releases have not stored all `fold_notes`.
         return [*fold_notes(data, info, run.result.fold), *rare_class_notes([*filter(None, folds)], by_class)]
@@ -150,7 +151,8 @@ class StoredPredictions:
             raise InputError(f"{path} has no predictions for {scoring.split}")
         return {key: splits[scoring.split] for key, splits in by_task.items()}, ()
 
-    def _index(self, run: FinishedRun, split: str) -> ClipIndex | None:
+    def clips_of(self, run: FinishedRun, split: str) -> ClipIndex | None:
+        """Return the clips of a run's split. None if they cannot be read, which `notes` then reports."""
         key = (split, *_clip_settings(run))
         if key not in self._indexes:
             try:
@@ -159,6 +161,39 @@ class StoredPredictions:
                 self._indexes[key] = None
                 self.why_no_groups = self.why_no_groups or str(error)
         return self._indexes[key]
+
+
+def has_clips_of_run(run: FinishedRun, evaluation: SplitScores) -> bool:
+    """Return whether an evaluation has the clips and labels of the run's own score. Other splits may have changed.
+
+    A run stores labels, but no ids. So without its dataset, the same labels in the same order must suffice.
+    """
+    split = evaluation.split
+    path = clip_scores_path(evaluation_path(run.directory, split, evaluation.views))
+    if not exists(path) or not exists(f"{run.directory}/{OUTPUTS_FILE}"):
+        return False
+    stored = read_clip_scores(path)
+    outputs = stored.labelled(stored.outputs)
+    rows = np.flatnonzero(np.any([task.counted.any(axis=0) for task in outputs.values()], axis=0))
+    own = {key: load_outputs(f"{run.directory}/{OUTPUTS_FILE}", key, split=split)[split] for key in outputs}
+    own_rows = np.flatnonzero(np.any([task.counted.any(axis=0) for task in own.values()], axis=0))
+    if not all(np.array_equal(own[key].labels[own_rows], task.labels[rows]) for key, task in outputs.items()):
+        return False
+    index = StoredPredictions([run]).clips_of(run, split)
+    return index is None or {stored.clip_ids[row] for row in rows.tolist()} <= set(index.clip_ids)
+
+
+def _as_trained(run: FinishedRun, data: str, info: DatasetInfo) -> DatasetInfo:
+    """Return the dataset with a run's annotations, or with today's if ``--on-change redo`` has replaced those.
+
+    `_has_clips` then tells whether a split is still the same. Drawn folds depend on all clips, and so are not.
+    """
+    try:
+        return with_annotations(data, info, run.config.get(ANNOTATIONS_FILE) or info.annotations)
+    except InputError:
+        if DRAWN_FOLDS.fullmatch(run.result.fold.partition("=")[0]):
+            raise InputError(f"{data} has changed since the folds were drawn") from None
+        return info
 
 
 def _clip_settings(run: FinishedRun) -> tuple[str, ...]:
@@ -171,7 +206,7 @@ def _open_clips(run: FinishedRun, split: str, data: str) -> ClipIndex:
     """Open a split as the run did, with the annotations of that time."""
     info = read_dataset_info(data)
     modalities = resolve_modalities(info, tuple(run.config.get("modalities") or ()))
-    info = with_annotations(data, info, run.config.get(ANNOTATIONS_FILE) or info.annotations)
+    info = _as_trained(run, data, info)
     missing = run.config.get("missing", "drop")
     return open_split(data, info, split, modalities, missing=missing, unlabelled="allow", fold=run.result.fold).clips
 

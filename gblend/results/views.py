@@ -11,6 +11,7 @@ from gblend.data.choose_window import CENTRAL, Views
 from gblend.results.comparison_table import comparison_tables
 from gblend.results.noise import Spread
 from gblend.results.run_notes import has_diverged, without_diverged_scores
+from gblend.results.stored_predictions import has_clips_of_run
 from gblend.results.text_format import views_text
 from gblend.runs.evaluation_files import SplitScores, read_evaluations
 from gblend.runs.finished_runs import FinishedRun
@@ -103,7 +104,8 @@ def _usable_evaluations(run: FinishedRun) -> tuple[dict[Protocol, SplitScores], 
             scores = replace(scores, heads=result.scores[scores.split], ways=ways)
         evaluated = _with_scores(run.result, scores).primary_score(scores.split)
         labels = {scores.annotations_file, run.config.get(ANNOTATIONS_FILE, "")} - {""}
-        if evaluated is not None and evaluated.count == own.count and len(labels) <= 1:
+        has_same_count = evaluated is not None and evaluated.count == own.count
+        if has_same_count and (len(labels) <= 1 or has_clips_of_run(run, scores)):
             usable[scores.split, scores.views] = scores
         else:
             notes.append(f"{path} is left out, because it has other clips or labels than the run was scored on.")

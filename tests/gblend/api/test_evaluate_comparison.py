@@ -2,11 +2,14 @@
 
 import json
 import shutil
+from functools import partial
 
 import numpy as np
 import pandas as pd
 import pyarrow as pa
+import pyarrow.parquet as pq
 import pytest
+import soundfile
 
 import gblend as gb
 from gblend.jobs.cli import main
@@ -72,6 +75,11 @@ def test_table_and_report_compare_by_the_stored_scores(comparison):
     assert next(row["test"] for row in rows if row["method"] == "equal") == 0.123
 
     path.write_text(json.dumps({**scores, "annotations_file": "annotations-corrected.parquet"}))
+    assert gb.load_comparison(comparison).to_json()["windows"]["test"]["windows_in_time"] == 3
+    of_clips = pq.read_table(path.with_suffix(".clips.parquet"))
+    at = of_clips.column_names.index("label")
+    corrected = of_clips.set_column(at, of_clips.field(at), of_clips["label"].take([0] * len(of_clips)))
+    pq.write_table(corrected, path.with_suffix(".clips.parquet"))
     again = gb.load_comparison(comparison).to_json()
     assert again["windows"]["test"]["windows_in_time"] == 1
     assert "other clips or labels" in again["notes"][-2]
@@ -100,3 +108,23 @@ def test_every_clip_has_a_row_with_or_without_label_and_modality(tmp_path):
     assert test.scores == {}
     predicted = pd.read_parquet(test.clips_path).sort_values("clip_id")["log_probs"].map(np.argmax)
     assert (predicted.to_numpy() == CLASSES[SPLITS == "test"]).mean() > 0.7
+
+
+def test_a_repaired_training_file_costs_no_score_of_val(tmp_path):
+    for at in range(24):
+        file = tmp_path / "media" / ("train" if at < 16 else "val") / f"class{at % 2}" / f"{at}.wav"
+        file.parent.mkdir(parents=True, exist_ok=True)
+        soundfile.write(file, 0.5 * np.sin(np.arange(24000) * (0.1 + at % 2 + at / 1000)), 16000)
+    manifest = gb.Manifest.from_folder(tmp_path / "media")
+    preprocess = partial(gb.preprocess, manifest, out=tmp_path / "data", modalities=["logmel"], max_error_rate=0.5)
+    broken = {file: file.read_bytes() for file in (tmp_path / "media").glob("train/*/[01].wav")}
+    for file in broken:
+        file.write_bytes(b"cut off")
+    comparison = gb.compare(preprocess(), "small-cpu", out=tmp_path / "out", seeds=[0, 1])
+    for file, contents in broken.items():  # The second repair deletes the annotations of the runs.
+        file.write_bytes(contents)
+        preprocess(on_change="redo")
+        evaluated = comparison.evaluate(split="val", views=2)
+        assert "val clips (2 windows)" in evaluated.to_text()
+        assert evaluated.to_json()["notes"] == comparison.to_json()["notes"]
+        assert evaluated.table["val"][0].as_py() > 0.8
