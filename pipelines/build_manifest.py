@@ -29,7 +29,7 @@ from gblend.pipelines.annotations.frame_rates import frame_rates
 from gblend.pipelines.annotations.labels import LABEL_SEPARATOR
 from gblend.pipelines.annotations.lengths import SourceLengths, file_lengths_s, length_notes
 from gblend.pipelines.annotations.match_files import match_files, similar_files, stems
-from gblend.pipelines.annotations.notes import LeftOutNote
+from gblend.pipelines.annotations.notes import LeftOutNote, WarningNote
 from gblend.pipelines.annotations.source_names import copy_note, leak_notes
 from gblend.pipelines.annotations.table import FIELDS, OWN_PREFIX, check_bad_rows
 from gblend.pipelines.annotations.text_files import counted
@@ -220,10 +220,26 @@ def build_manifest(
             *annotations.notes,
             *audio.notes,
             *source_notes,
+            *_lost_splits(annotations, exists),
             *_notes(annotations, manifest, histogram, copies or {}),
         ),
     )
     return manifest, report
+
+
+def _lost_splits(annotations: Annotations, exists: np.ndarray) -> list[str]:
+    """Return a warning for each annotated split that has no file at all."""
+    table = annotations.table
+    lost = {*pc.unique(table["split"]).to_pylist()} - {*pc.unique(table["split"].filter(exists)).to_pylist()}
+    notes = []
+    for split in sorted(lost - {*annotations.drawn}):
+        example = table["name"][pc.index(table["split"], split).as_py()]
+        note = (
+            f"No clip of {split} has a file, so that split is missing. Put its files below --videos, or rename them "
+            f"like {example}; or leave its annotations out."
+        )
+        notes.append(WarningNote(note))
+    return notes
 
 
 def _unread_frames(paths: Any, missing: tuple[str, ...], uri: Any) -> list[str]:

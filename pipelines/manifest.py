@@ -47,7 +47,7 @@ DRAWN_KEY = b"gblend.drawn"
 
 @dataclass(frozen=True, kw_only=True, slots=True)
 class DrawnSplits:
-    """Which splits of a manifest are random, and how they were drawn."""
+    """Which splits of a manifest are random, how they were drawn, and what scores on them must say."""
 
     splits: tuple[str, ...] = ()
     settings: Mapping[str, Any] = dataclasses.field(default_factory=dict)
@@ -55,18 +55,24 @@ class DrawnSplits:
     is_requested: bool = True
     """Whether the user made the manifest and so may rely on its splits.
     False if `auto` or `from_arrays` made it."""
+    tables: tuple[str, ...] = ()
+    """See `DatasetInfo.split_tables`."""
+    warnings: tuple[str, ...] = ()
+    """See `DatasetInfo.split_warnings`."""
 
     @classmethod
     def of(cls, schema: pa.Schema) -> "DrawnSplits":
         """Read the record of a manifest. Earlier releases wrote only the settings."""
         values = json.loads((schema.metadata or {}).get(DRAWN_KEY, b"{}"))
-        return cls(splits=tuple(values.pop("splits", ())), is_requested=values.pop("requested", True), settings=values)
+        lists = {name: tuple(values.pop(name, ())) for name in ("splits", "tables", "warnings")}
+        return cls(**lists, is_requested=values.pop("requested", True), settings=values)
 
     def attach(self, manifest: pa.Table) -> pa.Table:
         """Return a manifest with this record."""
-        if not self.splits and not self.settings:
+        if not (self.splits or self.settings or self.tables or self.warnings):
             return manifest
         values = {**self.settings, "splits": self.splits, "requested": self.is_requested}
+        values |= {name: texts for name, texts in (("tables", self.tables), ("warnings", self.warnings)) if texts}
         return manifest.replace_schema_metadata({**manifest.schema.metadata, DRAWN_KEY: json.dumps(values).encode()})
 
 
@@ -75,14 +81,21 @@ def earlier_splits(path: str, drawn: Mapping[str, Any]) -> dict[str, str]:
 
     Adding clips then moves no existing clip to another split. Without such a manifest, the result is empty.
     """
-    if not exists(path):
+    earlier = earlier_manifest(path)
+    if earlier is None or DrawnSplits.of(earlier.schema).settings != drawn:
         return {}
-    with suppress(pa.ArrowInvalid), open_file(path) as file:
-        parquet = pq.ParquetFile(file)
-        if DrawnSplits.of(parquet.schema_arrow).settings == drawn:
-            columns = [parquet.read(columns=[name])[name].to_pylist() for name in ("group", "split")]
-            return dict(zip(*columns, strict=True))
-    return {}
+    return dict(zip(earlier["group"].to_pylist(), earlier["split"].to_pylist(), strict=True))
+
+
+def earlier_manifest(path: str) -> pa.Table | None:
+    """Return the files, groups and splits of a manifest that is about to be replaced; None if there is none."""
+    names = ["uri", "group", "split"]
+    if exists(path):
+        with suppress(pa.ArrowInvalid), open_file(path) as file:
+            parquet = pq.ParquetFile(file)
+            if set(names) <= set(parquet.schema_arrow.names):
+                return parquet.read(columns=names)
+    return None
 
 
 @dataclass(frozen=True, kw_only=True, slots=True)

@@ -1,9 +1,10 @@
 """The report on a manifest: which annotated clips it contains, and what is missing, repeated or suspicious."""
 
 import json
-from dataclasses import asdict, dataclass
+from dataclasses import asdict, dataclass, replace
 
 from gblend.pipelines.annotations import BadRow
+from gblend.pipelines.annotations.notes import WarningNote
 from gblend.storage.files import write_bytes
 
 MAX_NAMES = 20
@@ -40,6 +41,15 @@ class ManifestReport:
     histogram: dict[str, dict[str, dict[str, int]]]
     """Task -> split -> class -> number of clips."""
     notes: tuple[str, ...]
+
+    @property
+    def warnings(self) -> list[str]:
+        """The notes that limit every score."""
+        return [note for note in self.notes if isinstance(note, WarningNote)]
+
+    def without_warnings(self) -> "ManifestReport":
+        """Return the rest of the report, which is logged at a lower level."""
+        return replace(self, notes=tuple(note for note in self.notes if not isinstance(note, WarningNote)))
 
     def lines(self) -> list[str]:
         """Return the report as text, with long lists shortened."""

@@ -8,6 +8,9 @@ from gblend.schemas.tables import pc
 
 NO_FOLD = re.compile(r"\s*(|na|#?n/a|<na>|nan|null|none|\\N|[-?.])\s*", re.IGNORECASE)
 
+SPREADSHEET_ERROR = re.compile(r"\s*(#\S+ ?[!?]|#\w/\w|#[A-Z_]{2,}|#{3,}|Err:\d+)\s*")
+"""Matches ``#REF!``, ``#NAME?`` and ``#N/A``, also in other languages, but not ``#1``."""
+
 FOLD_NAME = re.compile(r"(?i:(?<![a-z])k?fold(?!er))|Fold(?!er)")
 """Matches ``cv_fold`` and ``cvFold``, but neither ``folder`` nor ``scaffold``."""
 

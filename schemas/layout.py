@@ -137,6 +137,10 @@ class DatasetInfo:
     """SHA-256 of ``index.parquet`` (`gblend.schemas.indexes`); empty if the dataset has none."""
     drawn_splits: tuple[str, ...] = ()
     """Splits that gblend has drawn without being asked to, and that `gblend.auto` may therefore train on."""
+    split_tables: tuple[str, ...] = ()
+    """Your tables, if several give the splits."""
+    split_warnings: tuple[str, ...] = ()
+    """Warnings about the splits, which every score repeats."""
     wrong_color_clips: int | None = None
     """Clips that release 0.7.0 stored with wrong colors, and whose videos were missing for the repair. None without
     H.264, or if that release or an earlier one wrote this file (`gblend.storage.wrong_colors`)."""
@@ -147,7 +151,8 @@ class DatasetInfo:
         """Return the document as deterministic JSON."""
         values = {**asdict(self), "features": self.features.without_paths().to_json()}
         values["columns"] = {name: spec.to_json() for name, spec in self.columns.items()}
-        for name in ("columns", "partial_columns", "annotations", "index", "drawn_splits"):
+        of_splits = ("drawn_splits", "split_tables", "split_warnings")
+        for name in ("columns", "partial_columns", "annotations", "index", *of_splits):
             if not values[name]:
                 del values[name]
         if self.wrong_color_clips is None:
@@ -184,6 +189,8 @@ class DatasetInfo:
                 annotations=require_annotations_name(values.get("annotations", "")),
                 index=str(values.get("index", "")),
                 drawn_splits=tuple(values.get("drawn_splits", ())),
+                split_tables=tuple(values.get("split_tables", ())),
+                split_warnings=tuple(values.get("split_warnings", ())),
                 wrong_color_clips=values.get("wrong_color_clips"),
                 format_version=values["format_version"],
             )

@@ -39,6 +39,7 @@ from gblend.report.model_report import ModelReport
 from gblend.results.model_score import ModelScore
 from gblend.schemas.checks import require_one_of
 from gblend.schemas.run import AUTO_DATA, REPORT_FILE
+from gblend.storage.dataset_files import read_dataset_info
 from gblend.storage.outputs import claim_output
 from gblend.storage.paths import PathLike, absolute, path_text
 from gblend.workers.cross_validation import all_clips
@@ -257,7 +258,8 @@ def _train(
         unseen = validation.of_test_split()
     else:
         unseen = validation.cross_validate(train_run, on_val=given == "val")
-    scores = with_checks(model_scores(unseen, final, clips.tasks), unseen, checks)
+    of_splits = read_dataset_info(data).split_warnings
+    scores = with_checks(model_scores(unseen, final, clips.tasks), unseen, checks, of_splits=of_splits)
     scores = write_model(root, unseen, scores, masks_silence=masks_silence)
     logger.info("\n".join([f"The model is ready: {training.out}/{MODEL}", *(score.headline for score in scores)]))
     for warning in [*notes, *(score.caution for score in scores if score.is_unlike_worse)]:

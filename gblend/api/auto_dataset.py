@@ -3,7 +3,7 @@
 import logging
 import os
 import shlex
-from contextlib import suppress
+from contextlib import nullcontext, suppress
 from dataclasses import asdict, replace
 from functools import partial
 from typing import Any
@@ -15,6 +15,7 @@ from gblend.api.embedding import with_absolute_folder
 from gblend.api.manifest import Manifest
 from gblend.api.preprocessing import preprocess
 from gblend.automl.checks import length_to_loop_s
+from gblend.automl.corrections import is_review_table
 from gblend.automl.dataset import (
     download_encoder,
     feature_flags,
@@ -28,18 +29,20 @@ from gblend.automl.upgrades import warn_without_digests
 from gblend.data.embedding_source import EmbeddingSource, read_embedding_sources
 from gblend.embedding.extractor import MOTION
 from gblend.embedding.presets import FPS, PresetEncoder, with_options
-from gblend.errors import InputError
+from gblend.errors import InputError, shorten
 from gblend.pipelines.annotations.files import are_media
 from gblend.pipelines.annotations.notes import LeftOutNote, SplitNote
 from gblend.pipelines.annotations.table import BadRowsError
+from gblend.pipelines.annotations.table_overlap import rows_to_leave_out
 from gblend.pipelines.annotations.table_splits import find_tables, names_divide
 from gblend.pipelines.build_manifest import ConflictingRowsError
 from gblend.pipelines.decoding.clip_types import SPARSE_LIMITS, DecodeLimits
-from gblend.pipelines.manifest import DrawnSplits, earlier_splits
+from gblend.pipelines.manifest import DrawnSplits, earlier_manifest, earlier_splits
 from gblend.pipelines.media.root import MediaRoot
 from gblend.pipelines.settings import TENSOR_EXTENSIONS
 from gblend.process.logs import muted
 from gblend.schemas.run import AUTO_DATA
+from gblend.schemas.tables import pc
 from gblend.storage.dataset_files import find_dataset_info, read_dataset_info, read_ledger
 from gblend.storage.files import exists, is_directory
 from gblend.storage.paths import absolute, path_text
@@ -102,12 +105,13 @@ def read_source(
             raise InputError(f"{error}; --bad-rows is a flag of `{shlex.join(['gblend', *command])}`") from error
 
     if file and _takes_named_splits(source, file):
-        if exists(absolute(file)):  # A draw would replace the splits of earlier work for good.
-            return read_table(test=0.0)
-        # Named splits that share a clip or a video would be refused. Up to 0.9.0, such tables got drawn splits.
-        with suppress(ConflictingRowsError):
+        may_draw = not exists(absolute(file))  # A draw would replace the splits of earlier work for good.
+        # Tables that share nearly all their clips or videos cannot be kept apart.
+        with suppress(ConflictingRowsError) if may_draw else nullcontext():
             named, command = read_table(test=0.0)
-            if not _shares_videos(named.table):
+            if (separated := _without_shared_videos(named.table)) is not None:
+                named.table = separated
+            if separated is not None or not may_draw:
                 return named, command
     return read_table(test=FRACTION)
 
@@ -121,15 +125,28 @@ def _takes_named_splits(source: Any, file: str) -> bool:
     return not has_drawn and names_divide(find_tables([*map(path_text, tables)]))
 
 
-def _shares_videos(clips: pa.Table) -> bool:
-    """Whether a file has clips in train and in another split."""
-    pairs = set(zip(clips["uri"].to_pylist(), clips["split"].to_pylist(), strict=True))
-    return any(split != "train" and (uri, "train") in pairs for uri, split in pairs)
+def _without_shared_videos(clips: pa.Table) -> pa.Table | None:
+    """Leave clips out until no file is both trained on and held out, which training refuses. None if that fails."""
+    record = DrawnSplits.of(clips.schema)
+    sides = pc.if_else(pc.is_in(clips["split"], pa.array(["train", *record.splits])), "train", "test")
+    is_left_out = rows_to_leave_out(clips["uri"], sides)
+    if is_left_out is None:
+        return None
+    if not is_left_out.any():
+        return clips
+    files = pc.unique(clips["uri"].filter(is_left_out)).to_pylist()
+    side = "training" if sides.filter(is_left_out)[0].as_py() == "train" else "held-out"
+    warning = (
+        f"The tables {shorten(record.tables)} have clips of the same files: {shorten(files)}. So {is_left_out.sum()} "
+        f"of the {side} clips are left out."
+    )
+    return replace(record, warnings=(*record.warnings, warning)).attach(clips.filter(~is_left_out))
 
 
 def list_clips(source: Any, media: MediaRoot, *, groups: str, out: str) -> Manifest:
     """Write the manifest of a folder or a table."""
     file = f"{out}/{MANIFEST_FILE}"
+    earlier = earlier_manifest(absolute(file))
     manifest, command = read_source(source, media, groups=groups, file=file)
     log_command(*command)
     table, report = manifest.table, manifest.report
@@ -150,7 +167,11 @@ def list_clips(source: Any, media: MediaRoot, *, groups: str, out: str) -> Manif
             f"{len(table)} clips of {'one group' if count == 1 else f'{count} groups'} are too few to hold some out "
             f"for a score; a class needs three files or groups{left_out}"
         )
-    manifest.table = replace(DrawnSplits.of(manifest.table.schema), is_requested=False).attach(manifest.table)
+    record = replace(DrawnSplits.of(table.schema), is_requested=False)
+    if earlier is not None and is_review_table(table):  # It repeats the splits of the tables that it came from.
+        before = DrawnSplits.of(earlier.schema)
+        record = replace(record, tables=before.tables, warnings=tuple(dict.fromkeys(before.warnings + record.warnings)))
+    manifest.table = record.attach(table)
     manifest.save(file)
     return manifest
 

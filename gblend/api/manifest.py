@@ -125,8 +125,10 @@ class Manifest(Tabular):
         manifest = cls(built.table, videos=videos, report=built.report, events=built.events)
         if out:
             manifest.save(out)
-        for line in built.report.lines():
+        for line in built.report.without_warnings().lines():
             logger.info(line)
+        for warning in built.report.warnings:
+            logger.warning(f"warning: {warning}")
         if manifest.events_path:
             logger.info(f"events of all videos, for gblend evaluate --events: {manifest.events_path}")
         return manifest

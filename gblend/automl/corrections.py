@@ -45,6 +45,11 @@ def is_table_edited(root: str) -> bool:
     return contents is not None and sha256(contents).hexdigest() != read_settings(root).held_out
 
 
+def is_review_table(manifest: pa.Table) -> bool:
+    """Tell whether a manifest was made from the table of predictions, or from a copy of it."""
+    return any(name.rpartition("/")[2] == "mistake" for name in manifest.column_names)
+
+
 def write_held_out(root: str, contents: bytes) -> None:
     """Write the table of predictions. One that the user has edited is kept under another name."""
     if is_table_edited(root) and Store(root).read(HELD_OUT_FILE) != contents:
@@ -75,7 +80,7 @@ def check_corrections(root: str, source: Any, manifest: pa.Table, read_table: Ca
         changes.append(corrections_in(versions[max(versions)], {}))  # Any of its cells may be a correction.
     if path != table and is_table_edited(root):
         changes.append(corrections_in(table, before))
-    if path == table or any(name.rpartition("/")[2] == "mistake" for name in manifest.column_names):
+    if path == table or is_review_table(manifest):
         _require_unconverted(classes, _classes(_tasks(manifest)), path or "the table")
         notes += _renamed_classes(classes, _classes(_tasks(manifest)))
         # A copy of the table may be older than the recorded corrections, so it replaces none of them.

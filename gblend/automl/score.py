@@ -1,7 +1,7 @@
 """The scores of a model on clips that it has not seen, with their intervals and warnings."""
 
 import math
-from collections.abc import Mapping
+from collections.abc import Mapping, Sequence
 from dataclasses import replace
 
 import numpy as np
@@ -11,7 +11,7 @@ from gblend.automl.folds import UnseenClips, has_groups, with_duplicates
 from gblend.config import TrainConfig
 from gblend.data.folds import join_sets, strata_codes
 from gblend.data.split import strata
-from gblend.results.model_score import CLEAR_DIFFERENCE, Metric, ModelScore, bootstrap_variance, interval
+from gblend.results.model_score import CLEAR_DIFFERENCE, Metric, ModelScore, ScoreWarning, bootstrap_variance, interval
 from gblend.results.score_warnings import (
     class_masks,
     duplicate_warnings,
@@ -62,8 +62,10 @@ def model_scores(unseen: UnseenClips, config: TrainConfig, tasks: Mapping[str, T
     return tuple(scores)
 
 
-def with_checks(scores: tuple[ModelScore, ...], unseen: UnseenClips, checks: ClipChecks) -> list[ModelScore]:
-    """Add the warnings of shortcuts and near-duplicates."""
+def with_checks(
+    scores: tuple[ModelScore, ...], unseen: UnseenClips, checks: ClipChecks, *, of_splits: Sequence[str] = ()
+) -> list[ModelScore]:
+    """Add the warnings of shortcuts, near-duplicates and the dataset's splits."""
     split = unseen.source if unseen.source in ("val", "test") else ""
     is_scored = checks.index.clip_ids.is_in(unseen.index.clip_ids)
     groups = checks.index.groups.codes()
@@ -74,6 +76,7 @@ def with_checks(scores: tuple[ModelScore, ...], unseen: UnseenClips, checks: Cli
     found = [*duplicate_warnings(checks.duplicates, names, sides=sides, split=split, are_joined=are_joined)]
     if checks.similar is not None:
         found += similar_warnings(checks.similar, names, sides=is_scored if split else joined, split=split)
+    found += [ScoreWarning(kind="splits", text=text) for text in of_splits]
     return [replace(each, warnings=(*each.warnings, *checks.shortcuts.get(each.task, ()), *found)) for each in scores]
 
 

@@ -5,12 +5,12 @@ from collections.abc import Mapping, Sequence
 import numpy as np
 import pyarrow as pa
 
-from gblend.data.annotations import DRAWN_FOLDS, read_annotations, read_folds
+from gblend.data.annotations import DRAWN_FOLDS, Folds, read_annotations, read_folds
 from gblend.data.clip_index import ClipIndex
 from gblend.data.split import count_classes
 from gblend.errors import shorten
 from gblend.schemas import DatasetInfo, Task
-from gblend.schemas.fold_cells import NO_FOLD
+from gblend.schemas.fold_cells import NO_FOLD, SPREADSHEET_ERROR
 from gblend.schemas.tables import own_columns, pc
 
 MIN_FOLDS = 3
@@ -28,13 +28,15 @@ def fold_notes(data: str, info: DatasetInfo, fold: str) -> list[str]:
             f"Groups with clips in several folds: {len(folds.divided)}, such as {folds.divided[0]}. Their test clips "
             "are not unseen data, so the scores are too good."
         )
-    for name in filter(NO_FOLD.fullmatch, folds.clips):
-        notes.append(
-            f"{name!r} in the column {column} counts as a fold of {folds.clips[name]} clips. If it marks a missing "
-            "value, empty these cells, and repeat `gblend manifest` and `gblend preprocess`."
-        )
+    notes += missing_value_notes(folds, column)
     clips = read_annotations(data, info)
-    if DRAWN_FOLDS.fullmatch(column) and column not in clips.column_names and _lacks_groups(clips):
+    is_drawn = DRAWN_FOLDS.fullmatch(column) and column not in clips.column_names
+    if is_drawn and info.split_tables:
+        notes.append(
+            f"The drawn folds mix the tables {shorten(info.split_tables)}, so models train on clips of each. To keep "
+            "their splits, repeat the command without --folds, and with a new --out."
+        )
+    if is_drawn and _lacks_groups(clips):
         names = _possible_groups(own_columns(clips, info.tasks))
         candidates = f" Columns that could serve, also for --folds: {shorten(names)}." if names else ""
         notes.append(
@@ -42,6 +44,16 @@ def fold_notes(data: str, info: DatasetInfo, fold: str) -> list[str]:
             f"speaker or a recording, the scores are too good; give them a column `group`, or --groups.{candidates}"
         )
     return notes
+
+
+def missing_value_notes(folds: Folds, column: str) -> list[str]:
+    """Name the folds that look like a missing value. Leaving them out would change the splits of stored runs."""
+    return [
+        f"{name!r} in the column {column} counts as a fold of {clips} clips. If it marks a missing value, empty these "
+        "cells, and repeat `gblend manifest` and `gblend preprocess`."
+        for name, clips in folds.clips.items()
+        if NO_FOLD.fullmatch(name) or SPREADSHEET_ERROR.fullmatch(name)
+    ]
 
 
 def _lacks_groups(clips: pa.Table) -> bool:

@@ -135,6 +135,7 @@ def _choose_clips(
     standardised = standardise(info, opened["train"].stored, reader, memory, shards=shards)
     columns = dict(RunDatasetInfo.of(standardised, modalities).columns)
     notes = [*run_notes(opened, tasks, class_counts, empty=empty, by_split=not config.fold)]
+    notes += info.split_warnings
     notes += fold_notes(reader.files.data, info, config.fold)
     notes += wrong_color_notes(reader.files.data, info, modalities)
     if trains_on_heldout:

@@ -66,6 +66,7 @@ class ScoreWarning:
         "near-duplicates",
         "similar",
         "one-group",
+        "splits",
         "trained-on",
         "perhaps-trained-on",
         "unknown-classes",

@@ -137,6 +137,7 @@ def open_evaluation(
         memory=ClipMemory(files, info, None if loader is None else loader.memory_bytes),
         views=views,
     ).with_windows_of(inputs.features)
+    notes += info.split_warnings
     notes += _leak_notes(trained, clips, info, data=data, split=split)
     if loader is not None:
         feed_from_loader({split: clips}, loader)

@@ -1,7 +1,8 @@
 """Readers of annotations. All return the same table of clips, `gblend.pipelines.annotations.table.Annotations`:
 
     your own table        user_table.py      what its columns mean (column_names.py, times.py), its rows as text
-                                             (table_files.py, text_files.py), table_spans.py and table_splits.py
+                                             (table_files.py, text_files.py), table_spans.py; the splits of several
+                                             tables (table_splits.py, table_overlap.py, mixed_tables.py)
     a folder tree         folder.py          the folders name classes and splits
     events in videos       events/           read_events.py tells which tool wrote a file, cut_clips.py makes clips
 

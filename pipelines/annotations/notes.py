@@ -17,3 +17,9 @@ class SplitNote(str):
     """A note about the splits, which does not matter where all clips are cross-validated."""
 
     __slots__ = ()
+
+
+class WarningNote(str):
+    """A note that is logged as a warning, and that stays with the scores on the manifest's clips."""
+
+    __slots__ = ()

@@ -6,7 +6,7 @@ Every check handles a whole column at once. A row that fails a check is a bad ro
 """
 
 from collections.abc import Callable, Mapping, Sequence
-from dataclasses import dataclass, replace
+from dataclasses import dataclass, field, replace
 from typing import Any, Literal
 
 import numpy as np
@@ -88,6 +88,8 @@ class Annotations:
     """Rows that the reader has left out because they repeat an earlier row."""
     drawn: tuple[str, ...] = ()
     """The splits that are random."""
+    named_splits: Mapping[str, str] = field(default_factory=dict)
+    """The split of each of the user's tables that has it from its name."""
     has_decimal_comma: bool = False
     """Whether the times of the user's table show that a comma is its decimal sign."""
 

@@ -4,10 +4,26 @@ import re
 from collections.abc import Sequence
 from pathlib import PurePosixPath
 
-from gblend.errors import shorten
-from gblend.pipelines.annotations.splits import DEVELOPMENT, JOINED_WORDS, named_split, splits_of_folders
+from gblend.pipelines.annotations.splits import (
+    DEVELOPMENT,
+    FOLDER_WORDS,
+    JOINED_WORDS,
+    canonical_split,
+    named_split,
+    splits_of_folders,
+)
+from gblend.schemas.tables import SPLITS
 from gblend.storage.patterns import expand_pattern
 from gblend.storage.table_parts import parquet_parts
+
+EVALUATION = frozenset({"eval", "evaluate", "evaluation", "holdout", "heldout"})
+"""Names of the test split, or of val beside a test table."""
+
+DEVELOPMENT_WORDS = frozenset({*DEVELOPMENT, "devel"})
+"""Names of val beside a training table, and otherwise of train, as in DCASE and FSD50K."""
+
+ENDING = re.compile(rf"(?<=...)({'|'.join(sorted(FOLDER_WORDS))}|labels?|annotations?|meta|metadata)$")
+"""Matches the second word of ``testlabels``."""
 
 
 def find_tables(given: Sequence[str]) -> list[str]:
@@ -32,26 +48,41 @@ def splits_of_tables(paths: Sequence[str]) -> list[str]:
 
     >>> splits_of_tables(["trainlist01.csv", "my_dev.parquet/", "test/clips.csv", "latest.csv"])
     ['train', 'val', 'test', '']
+    >>> splits_of_tables(["dev.csv", "eval.csv"]), splits_of_tables(["trainval.csv", "eval.csv", "testLabels.csv"])
+    (['train', 'test'], ['train', 'val', 'test'])
     """
+    roles = roles_of_tables(paths)
+    meanings = {"eval": "val" if "test" in roles else "test"}
+    meanings["dev"] = "val" if "train" in roles else "train" if {"val", "eval", "test"} & {*roles} else ""
+    return [meanings.get(role, role) for role in roles]
+
+
+def roles_of_tables(paths: Sequence[str]) -> list[str]:
+    """Return `splits_of_tables`, with ``dev`` and ``eval`` for the names whose meaning depends on the other tables."""
     tables = [PurePosixPath(path) for path in paths]
     folders = {table.parent.name for table in tables}
     of_folder = splits_of_folders(folders) if len(folders) > 1 else {}
-    splits = []
+    roles = []
     for table in tables:
-        splits.append(named_split(JOINED_WORDS.sub(r"\1 \2", table.name)) or of_folder.get(table.parent.name, ""))
-    if "train" in splits:
-        for at, table in enumerate(tables):
-            if not splits[at] and {*re.split("[^a-z]+", table.name.lower())} & {*DEVELOPMENT}:
-                splits[at] = "val"
-    return splits
+        in_name = _words(table.name)
+        in_folder = _words(table.parent.name) - FOLDER_WORDS if len(folders) > 1 else set()
+        # A split's plain name comes first, also that of the folder.
+        role = named_split(JOINED_WORDS.sub(r"\1 \2", table.name)) or of_folder.get(table.parent.name, "")
+        if role == "test" and not {"test", "testing"} & (in_name | in_folder):
+            role = "eval"
+        roles.append(role or _role(in_name) or (_role(in_folder) if len(in_folder) == 1 else ""))
+    return roles
 
 
-def replaced_split_notes(paths: Sequence[str]) -> list[str]:
-    """Return a note for a random split of tables, if some are named as val or test."""
-    held_out = [path for path, split in zip(paths, splits_of_tables(paths), strict=True) if split in ("val", "test")]
-    if not held_out:
-        return []
-    return [
-        f"the random split ignores the names of the tables, so train gets clips of {shorten(held_out)}; to keep "
-        "their splits, run `gblend manifest csv` without --test"
-    ]
+def _words(name: str) -> set[str]:
+    spaced = re.sub("(?<=[a-z])(?=[A-Z])", " ", name).lower()
+    return {ENDING.sub("", word) for word in re.findall("[a-z]+", re.sub(r"(h[eo]ld)[-_ ]out", r"\1out", spaced))}
+
+
+def _role(words: set[str]) -> str:
+    splits = {canonical_split(word) for word in words - EVALUATION} & {*SPLITS}
+    if "trainval" in words or splits == {"train", "val"}:
+        return "train"
+    if splits:
+        return splits.pop() if len(splits) == 1 else ""
+    return "dev" if words & DEVELOPMENT_WORDS else "eval" if words & EVALUATION else ""

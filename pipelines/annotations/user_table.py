@@ -46,7 +46,7 @@ from gblend.pipelines.annotations.table_files import (
     without_steps,
 )
 from gblend.pipelines.annotations.table_spans import check_units, read_spans
-from gblend.pipelines.annotations.table_splits import find_tables, replaced_split_notes, splits_of_tables
+from gblend.pipelines.annotations.table_splits import find_tables, splits_of_tables
 from gblend.pipelines.annotations.text_files import (
     BadRow,
     Text,
@@ -95,13 +95,15 @@ def from_csv(
     """
     paths = find_tables([path] if isinstance(path, str) else path)
     tables = _read_each(paths, default_task=default_task, videos=videos)
+    named = {}
     if needs_split or not all(columns.lacks_split for _, columns, _ in tables):
-        tables, notes = _with_named_splits(tables, paths)
-    else:
-        notes = replaced_split_notes(paths)
+        tables, named = _with_named_splits(tables, paths)
     cells, columns, bad = _join_tables(tables, paths)
+    meanings = shorten([f"{path} is {split}" for path, split in named.items()])
+    notes = [f"the names of the tables give their splits: {meanings}"] if named else []
     columns = replace(columns, lacks_split="", notes=(*columns.notes, *notes))
-    return to_annotations(cells, columns, bad, sources=paths, bad_rows=bad_rows, videos=videos)
+    annotations = to_annotations(cells, columns, bad, sources=paths, bad_rows=bad_rows, videos=videos)
+    return replace(annotations, named_splits=named)
 
 
 def read_tables(paths: Sequence[str], **options: Any) -> Cells:
@@ -116,11 +118,11 @@ def _read_each(paths: Sequence[str], **options: Any) -> list[Cells]:
     return [read_cells(path, **options) for path in paths]
 
 
-def _with_named_splits(tables: Sequence[Cells], paths: Sequence[str]) -> tuple[list[Cells], list[str]]:
-    """Add the column ``split`` to the tables that lack it, and return a note on that."""
+def _with_named_splits(tables: Sequence[Cells], paths: Sequence[str]) -> tuple[list[Cells], dict[str, str]]:
+    """Add the column ``split`` to the tables that lack it, and return their splits by path."""
     splits = splits_of_tables(paths)
     completed = list[Cells]()
-    named = list[str]()
+    named = dict[str, str]()
     for (cells, columns, bad), path, split in zip(tables, paths, splits, strict=True):
         if columns.lacks_split:
             if not any(splits) and all(each.lacks_split for _, each, _ in tables):
@@ -129,9 +131,9 @@ def _with_named_splits(tables: Sequence[Cells], paths: Sequence[str]) -> tuple[l
                 raise InputError(f"{path} has no column 'split'; add one, or put train, val or test into its name")
             cells = cells.append_column("split", pa.repeat(pa.scalar(split), cells.num_rows))
             columns = replace(columns, names=(*columns.names, "split"))
-            named.append(f"{path} is {split}")
+            named[path] = split
         completed.append((cells, columns, bad))
-    return completed, [f"the names of the tables give their splits: {shorten(named)}"] if named else []
+    return completed, named
 
 
 def _join_tables(tables: Sequence[Cells], paths: Sequence[str]) -> Cells:

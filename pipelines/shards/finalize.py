@@ -153,6 +153,8 @@ def finalize_dataset(dataset_plan: DatasetPlan, tally: Tally, *, wall_s: float) 
         annotations=f"{ANNOTATIONS}{hashlib.sha256(annotations).hexdigest()[:16]}.parquet" if annotations else "",
         index=hashlib.sha256(index).hexdigest(),
         drawn_splits=() if manifest.drawn.is_requested else manifest.drawn.splits,
+        split_tables=manifest.drawn.tables,
+        split_warnings=manifest.drawn.warnings,
         wrong_color_clips=_count_wrong_colors(plans, done) if has_h264(features) else None,
         format_version=max(features.directory_format, ANNOTATIONS_FORMAT if annotations else 0),
     )

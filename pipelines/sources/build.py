@@ -1,7 +1,7 @@
 """The shared parts of all manifest builders: flags, the listing of videos, and a report on the clips found."""
 
 import os
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Mapping, Sequence
 from dataclasses import asdict, dataclass, replace
 from typing import Any
 
@@ -23,6 +23,7 @@ from gblend.process.system import IS_UNIX
 from gblend.schemas.tables import FRAME_RATE
 from gblend.storage.files import Store
 from gblend.storage.paths import absolute
+from gblend.storage.urls import without_signatures
 
 
 @dataclass(frozen=True, kw_only=True, slots=True)
@@ -127,10 +128,12 @@ def build(
     listing: Listing | None = None,
     copies: dict[str, str] | None = None,
     drawn: Mapping[str, Any] | None = None,
+    tables: Sequence[str] = (),
 ) -> BuiltManifest:
     """Match annotations with the files, and report what is missing.
 
-    ``listing`` has the files below the video root, if known. ``drawn`` are the settings of a random split.
+    ``listing`` has the files below the video root, if known. ``drawn`` are the settings of a random split, and
+    ``tables`` the user's tables that give the splits.
     """
     listing = listing or flags.list_videos()
     checks = {name: value for name, value in asdict(flags).items() if name in CHECKS}
@@ -146,8 +149,19 @@ def build(
         if flags.frame_rate is not None and listing.frames.lengths and FRAME_RATE not in table.column_names:
             notes.append("no clip is a folder of frames; a video file of the same name is preferred to one")
     report = replace(report, notes=(*report.notes, *notes))
-    table = DrawnSplits(splits=annotations.drawn, settings=drawn or {}).attach(table)
-    return BuiltManifest(table=table, report=report)
+    record = DrawnSplits(
+        splits=annotations.drawn,
+        settings=drawn or {},
+        tables=_relative_names(tables) if len(tables) > 1 else (),
+        warnings=tuple(map(without_signatures, report.warnings)),
+    )
+    return BuiltManifest(table=record.attach(table), report=report)
+
+
+def _relative_names(tables: Sequence[str]) -> tuple[str, ...]:
+    """Name tables from their common folder, so that a dataset does not depend on where that was."""
+    folder = os.path.commonpath([os.path.abspath(path) for path in tables])
+    return tuple(os.path.relpath(path, folder) for path in tables)
 
 
 def _source_lengths(listing: Listing) -> SourceLengths:

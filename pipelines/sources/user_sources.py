@@ -5,6 +5,7 @@ from dataclasses import replace
 
 import pyarrow as pa
 
+from gblend.errors import shorten
 from gblend.pipelines.annotations import (
     CutConfig,
     CutVideos,
@@ -14,10 +15,17 @@ from gblend.pipelines.annotations import (
     from_folder,
     read_events,
 )
+from gblend.pipelines.annotations.columns import to_array
 from gblend.pipelines.annotations.csv_cells import format_csv
 from gblend.pipelines.annotations.frame_rates import folders_of_table
+from gblend.pipelines.annotations.match_files import find_paths
+from gblend.pipelines.annotations.mixed_tables import distinct_tables, mixed_table_notes
+from gblend.pipelines.annotations.notes import WarningNote
 from gblend.pipelines.annotations.table import OWN_PREFIX, Annotations, draw_all_splits
+from gblend.pipelines.annotations.table_overlap import without_repeated_clips
+from gblend.pipelines.annotations.table_splits import roles_of_tables
 from gblend.pipelines.annotations.text_beside import add_texts_beside
+from gblend.pipelines.manifest import earlier_manifest
 from gblend.pipelines.sources.build import (
     BuiltManifest,
     ManifestPaths,
@@ -30,6 +38,7 @@ from gblend.pipelines.sources.listing import list_videos, require_no_linked_clip
 from gblend.process.progress import progress
 from gblend.schemas.tables import SPLITS, pc
 from gblend.schemas.task import UNCLEAR_EVENT
+from gblend.storage.paths import absolute
 
 CUT = CutConfig()
 
@@ -57,13 +66,36 @@ def _csv(
     """
     clips = from_csv(annotations, default_task=task, bad_rows=flags.bad_rows, videos=flags.videos, needs_split=not test)
     drawn = {"val": val, "test": test} if clips.table["split"].null_count else None
+    clips = _with_earlier_test_split(clips, flags)
+    if clips.named_splits and flags.bad_rows == "refuse":  # Otherwise, the later row is reported as a bad one.
+        clips = without_repeated_clips(clips)
+    tables = distinct_tables(clips.sources) if pc.count_distinct(clips.table["split"]).as_py() > 1 else []
     if drawn:
+        clips = replace(clips, notes=(*clips.notes, *mixed_table_notes(clips, flags.media)))
         clips = draw_all_splits(clips, val=val, test=test, known=flags.earlier_splits(drawn) | _drawn_before(clips))
     else:
         clips = draw_validation(clips, val, seed=0, known=_drawn_before(clips))
     clips = _note_independence(clips, remedy="name it in a column 'group'")
     listing = flags.list_videos(folders_of_table(clips, flags.media))
-    return build(clips, flags, listing=listing, copies=look_for_copies(listing), drawn=drawn)
+    return build(clips, flags, listing=listing, copies=look_for_copies(listing), drawn=drawn, tables=tables)
+
+
+def _with_earlier_test_split(clips: Annotations, flags: SpanFlags) -> Annotations:
+    """Keep ``eval.csv`` in test if the existing manifest has it there, as 0.10.0 did also beside ``test.csv``."""
+    roles = zip(clips.sources, roles_of_tables(clips.sources), strict=True)
+    tables = [path for path, role in roles if role == "eval" and clips.named_splits.get(path) == "val"]
+    if not tables or not flags.out or (earlier := earlier_manifest(absolute(flags.out))) is None:
+        return clips
+    table = clips.table
+    is_eval = pc.is_in(table["source"], pa.array(map(clips.sources.index, tables), pa.int16()))
+    is_elsewhere = pc.is_in(table["name"], to_array(table["name"].filter(pc.invert(is_eval))))
+    names = to_array(table["name"].filter(pc.and_not(is_eval, is_elsewhere)))
+    positions = find_paths(names, to_array(earlier["uri"]), root=clips.root)
+    if set(earlier["split"].take(positions[positions >= 0]).to_pylist()) != {"test"}:
+        return clips
+    table = table.set_column(table.column_names.index("split"), "split", pc.if_else(is_eval, "test", table["split"]))
+    note = f"The table {shorten(tables)} stays a part of test, where --out has it. With a new --out, it is val."
+    return replace(clips, table=table, notes=(*clips.notes, WarningNote(note)))
 
 
 def _note_independence(clips: Annotations, *, remedy: str) -> Annotations:

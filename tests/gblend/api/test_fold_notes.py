@@ -64,3 +64,10 @@ def test_all_folds_share_one_line_on_clips_without_a_modality(tmp_path, lines):
     comparison = compare(tmp_path, voice=[[at, 1.0] if at >= 4 else None for at in range(CLIPS)])
     for notes in (lines, comparison.to_json()["notes"]):
         assert [note for note in notes if note.startswith("Left out")] == ["Left out: 4 of 36 clips, which lack voice."]
+
+
+@pytest.mark.parametrize(("value", "is_error"), [("#N/A", True), ("#DIV/0!", True), ("#NV", True), ("#3", False)])
+def test_an_error_of_a_spreadsheet_is_named_before_the_training_and_beside_the_score(tmp_path, lines, value, is_error):
+    text = compare(tmp_path, folds="session", session=["A", "B", value] * 12).to_text()
+    note = f"{value!r} in the column session"
+    assert (note in text) == any(f"warning: {note}" in line for line in lines) == is_error

@@ -3,6 +3,7 @@
 import shlex
 from pathlib import Path
 
+import numpy as np
 import pandas as pd
 import pytest
 
@@ -10,6 +11,7 @@ import gblend as gb
 from gblend.api.auto_dataset import list_clips, read_source
 from gblend.jobs.cli import main
 from gblend.pipelines.media.root import MediaRoot
+from tests.support.cases import seeds
 
 
 @pytest.fixture(autouse=True)
@@ -39,6 +41,11 @@ def splits_by_table(manifest):
     [
         (("train.csv", "val.csv", "test.csv"), "*.csv"),
         (("TrainSet.csv", "birds_dev.csv", "testlist01.csv"), None),
+        (("train.csv", "eval.csv", "test.csv"), None),
+        (("trainval.csv", "devel.csv", "testLabels.csv"), None),
+        (("train_val.csv", "valLabels.csv", "held-out.csv"), None),
+        (("fold1_train.csv", "fold1_val.csv", "fold1_evaluate.csv"), None),
+        (("development/meta.csv", "val/meta.csv", "evaluation/meta.csv"), None),
         (("train/clips.csv", "validation/clips.csv", "test/clips.csv"), None),
         (("hub/train-00000.parquet", "hub/validation-00000.parquet", "hub/test-00000.parquet"), "hub"),
     ],
@@ -65,7 +72,7 @@ def test_a_column_comes_before_the_name():
 def test_a_draw_that_replaces_named_splits_says_so():
     manifest = gb.Manifest.from_table(write_tables("train.csv", "test.csv"), videos="media", test=0.1)
     assert "train" in splits_by_table(manifest)["test.csv"]
-    assert any("train gets clips of test.csv" in note for note in manifest.report.notes)
+    assert any("mix the tables train.csv, test.csv" in note for note in manifest.report.notes)
 
 
 def test_no_draw_is_advised_if_some_tables_name_their_split():
@@ -78,7 +85,7 @@ def test_auto_keeps_the_splits_that_an_earlier_release_has_drawn(lines):
     drawn = gb.Manifest.from_table(tables, videos="media", val=0.1, test=0.1, out="clips.parquet")
     again = list_clips(tables, MediaRoot(url="media"), groups="", out=".")
     assert again.table["split"] == drawn.table["split"]
-    assert any("train gets clips of" in line for line in lines)
+    assert any("mix the tables" in line for line in lines)
 
 
 def test_auto_draws_whole_videos_if_the_named_splits_share_them(lines):
@@ -88,7 +95,7 @@ def test_auto_draws_whole_videos_if_the_named_splits_share_them(lines):
         clips.assign(start_s=start_s, end_s=start_s + 1).to_csv(name, index=False)
     drawn = list_clips(["train.csv", "test.csv"], MediaRoot(url="media"), groups="", out=".").table.to_pandas()
     assert (set(drawn.groupby("uri").split.nunique()), drawn.split.nunique()) == ({1}, 3)
-    assert any("train gets clips of" in line for line in lines)
+    assert any("mix the tables" in line for line in lines)
 
 
 @pytest.mark.parametrize("names", [("train.csv", "test.csv"), ("birds.csv", "frogs.csv")])
@@ -104,17 +111,59 @@ def test_the_command_that_auto_advises_for_bad_rows_gives_the_splits_of_auto(nam
     assert pd.read_parquet("advised.parquet").split.tolist() == expected.table["split"].to_pylist()
 
 
-def test_auto_draws_if_the_named_splits_share_a_whole_clip(lines):
-    tables = write_tables("train.csv", "test.csv")
-    pd.read_csv("train.csv").head(1).to_csv("test.csv", mode="a", header=False, index=False)
-    drawn = list_clips(tables, MediaRoot(url="media"), groups="", out=".").table.to_pandas()
-    assert (len(drawn), drawn.uri.nunique()) == (20, 20)
-    assert any("train gets clips of" in line for line in lines)
-
-
 def test_auto_keeps_named_splits_that_share_a_video_only_later():
     tables = write_tables("train.csv", "test.csv", start_s=0, end_s=1)
     list_clips(tables, MediaRoot(url="media"), groups="", out=".")
     added = pd.read_csv("train.csv").assign(origin="test.csv", start_s=1, end_s=2)
     added.to_csv("test.csv", mode="a", header=False, index=False)
     assert splits_by_table(list_clips(tables, MediaRoot(url="media"), groups="", out="."))["test.csv"] == {"test"}
+
+
+def test_an_existing_directory_keeps_an_eval_table_in_test():
+    tables = write_tables("train.csv", "eval.csv", "test.csv")
+    rows = pd.concat(pd.read_csv(name).assign(split="train" if name == "train.csv" else "test") for name in tables)
+    before = gb.Manifest.from_table(rows, videos="media", val=0.1, out="clips.parquet")
+    for _ in range(2):
+        again = list_clips(tables, MediaRoot(url="media"), groups="", out=".")
+        assert again.table["split"] == before.table["split"]
+        assert "eval.csv stays a part of test" in again.report.warnings[0]
+
+
+@pytest.mark.parametrize("seed", seeds(8))
+def test_an_overlap_moves_no_clip_of_the_test_table_into_train(seed):
+    rng = np.random.default_rng(seed)
+    names = write_tables("train.csv", "val.csv", "test.csv", start_s=0, end_s=1)
+    tables = {name: pd.read_csv(name) for name in names}
+    for name in names:
+        start_s = rng.integers(2)  # The same clips, or others of their files.
+        shared = tables[rng.choice([other for other in names if other != name])].sample(3, random_state=rng)
+        rows = pd.concat([tables[name], shared.assign(start_s=start_s, end_s=start_s + 1)])
+        rows.assign(origin=name).to_csv(name, index=False)
+    manifest = list_clips(rng.permutation(names).tolist(), MediaRoot(url="media"), groups="", out=".")
+    assert splits_by_table(manifest) == {name: {name.removesuffix(".csv")} for name in names}
+    files = manifest.to_pandas().groupby("split")["uri"].agg(set)
+    assert files["train"].isdisjoint(files["val"] | files["test"])
+    assert len(set.union(*files)) == 30
+
+
+@pytest.mark.parametrize(
+    ("names", "given", "is_warned"),
+    [
+        (("seen.csv", "unseen.csv"), None, True),
+        (("a/clips.csv", "b/clips.csv"), None, True),
+        (("hub/train.parquet", "hub/private.parquet"), "hub", True),
+        (("clips.csv", "clips_2.csv", "clips_10.csv"), None, False),
+        ((f"ray/0_{'a1' * 16}_000.parquet", f"ray/1_{'2b' * 16}_000.parquet"), "ray", False),
+    ],
+)
+def test_a_draw_warns_of_several_tables_but_not_of_the_parts_of_one(names, given, is_warned):
+    write_tables(*names)
+    warnings = gb.Manifest.from_table(given or names, videos="media", test=0.1).report.warnings
+    assert [all(name in warning for name in names) for warning in warnings] == [True] * is_warned
+
+
+def test_the_advised_command_keeps_named_splits():
+    tables = write_tables("my train.csv", "my test.csv")
+    (warning,) = gb.Manifest.from_table(tables, videos="media", test=0.1).report.warnings
+    assert main(shlex.split(warning.split("`")[1])[1:]) == 0
+    assert splits_by_table(gb.Manifest.load("named-splits.parquet", videos="media"))["my test.csv"] == {"test"}

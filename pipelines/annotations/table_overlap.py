@@ -1,0 +1,68 @@
+"""Clips that the user's tables have in several splits. Each stays in one split, and no other clip moves."""
+
+from dataclasses import replace
+from typing import Any
+
+import numpy as np
+
+from gblend.errors import shorten
+from gblend.pipelines.annotations.columns import make_clip_ids, pc, to_array, to_mask
+from gblend.pipelines.annotations.match_files import to_plain_paths, without_root
+from gblend.pipelines.annotations.notes import WarningNote
+from gblend.pipelines.annotations.table import Annotations
+
+MIN_LEFT = 3
+"""With fewer files, train cannot spare one for val."""
+
+
+def rows_to_leave_out(keys: Any, splits: Any) -> np.ndarray | None:
+    """Return a mask of the rows without which every key has one split. None if too little would remain.
+
+    Test keeps a key before val, and both before train, unless train would lose most of its rows and they would not.
+
+    >>> rows_to_leave_out(pa.array([*"abcdde"]), pa.array(["train"] * 4 + ["test"] * 2)).nonzero()[0].tolist()
+    [3]
+    """
+    codes = to_array(keys).dictionary_encode().indices.to_numpy()
+    in_train = to_mask(pc.equal(splits, "train"))
+    in_test = to_mask(pc.equal(splits, "test"))
+    of_val = ~in_train & ~in_test & np.isin(codes, codes[in_test])
+    is_shared = np.isin(codes, np.intersect1d(codes[in_train], codes[~in_train]))
+    if not is_shared.any():
+        return of_val
+    can_spare = len(np.unique(codes[in_train & ~is_shared])) >= MIN_LEFT
+    if can_spare and is_shared[in_train].mean() <= max(0.5, is_shared[~in_train].mean()):
+        return of_val | (is_shared & in_train)
+    return None if is_shared[~in_train].all() else of_val | (is_shared & ~in_train)
+
+
+def without_repeated_clips(clips: Annotations) -> Annotations:
+    """Leave out the rows that repeat a clip of another split, with a warning for each table that loses some."""
+    table = clips.table
+    paths = without_root(to_plain_paths(to_array(table["name"])), clips.root)
+    spans = make_clip_ids(paths, table["start_s"], table["end_s"])
+    keys = pc.binary_join_element_wise(spans, pc.fill_null(to_array(table["clip_id"]), ""), "\n")
+    is_left_out = rows_to_leave_out(keys, table["split"])
+    if is_left_out is None or not is_left_out.any():
+        return clips
+    sources = table["source"].to_numpy()
+    notes = []
+    for source in np.unique(sources[is_left_out]):
+        is_lost = is_left_out & (sources == source)
+        is_twin = ~is_left_out & to_mask(pc.is_in(keys, keys.filter(is_lost)))
+        name = clips.sources[source]
+        others = shorten([clips.sources[at] for at in np.unique(sources[is_twin])])
+        splits = " or ".join(pc.unique(table["split"].filter(is_twin)).to_pylist())
+        if is_lost[sources == source].all() and is_twin[np.isin(sources, sources[is_twin])].all():
+            note = (
+                f"The table {others} is a copy of {name}. Its clips count only as {splits}, so their score is that "
+                f"of {name}, and not of a separate set."
+            )
+        else:
+            note = (
+                f"The table {name} shares {is_lost.sum()} of its clips with {others}, such as "
+                f"{spans.filter(is_lost)[0]}. They count only as {splits}."
+            )
+        notes.append(WarningNote(note))
+    duplicates = (*clips.duplicates, *spans.filter(is_left_out).to_pylist())
+    return replace(clips, table=table.filter(~is_left_out), duplicates=duplicates, notes=(*clips.notes, *notes))
