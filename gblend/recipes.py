@@ -74,8 +74,8 @@ def pretrained() -> TrainConfig:
     """Fine-tune SigLIP 2 on frames and the Audio Spectrogram Transformer on the waveform, for a few thousand videos.
 
     A window has eight frames from the whole clip, and 10 s of audio. The heads are fitted first, and then train
-    together with the last two blocks of each encoder. With these settings, ``tracked`` is Gradient-Blending without
-    probes. docs/guides/own-videos.md has the dataset that it needs, and its results.
+    together with the last two blocks of each encoder. With these settings, ``tracked`` equals ``probe-free``.
+    docs/guides/own-videos.md has the dataset that it needs, and its results.
     """
     return TrainConfig(
         name="pretrained",

@@ -42,10 +42,11 @@ def compare(
         data: Dataset directory, written by `gblend preprocess`.
         out: Comparison directory. If there are several nodes, they must share this storage.
         methods: uni:<modality>, linear, naive, dropout, early-stop, pretrain, umt, ogm-ge, i2m2, equal, pretrain+equal,
-            linear+equal, mmpareto, detached, fixed, uncertainty, tracked, offline, online, ensemble, ensemble+naive, or
-            your own as module:Class. Default: the unimodal methods, naive, equal, offline, the method of the schedule,
-            and both ensembles. Runs that a method needs are added, and on features linear. online takes more than twice
-            as long as equal. A method may have settings of its own, as in 'ogm-ge(alpha=0.8,learning_rate=0.01)'.
+            linear+equal, mmpareto, detached, fixed, uncertainty, tracked, probe-free, offline, online, ensemble,
+            ensemble+naive, or your own as module:Class. Default: the unimodal methods, naive, equal, offline, the
+            method of the schedule, and both ensembles. Runs that a method needs are added, and on features linear.
+            online takes more than twice as long as equal. A method may have settings of its own, as in
+            'ogm-ge(alpha=0.8,learning_rate=0.01)'.
         seeds: Each method is trained once with each seed, on each fold. Default: 0 1 2; with folds, 0.
         folds: For cross-validation, a number of folds to draw from whole groups, or a column of the dataset with
             folds. Each fold is the test split once, with seeds of its own; the next fold is val, and the others train.

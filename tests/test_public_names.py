@@ -2,6 +2,7 @@
 
 import inspect
 import re
+import typing
 
 import pytest
 
@@ -29,3 +30,12 @@ def test_every_public_import_of_a_package_is_listed(package):
 def test_the_api_reference_has_every_public_name_once():
     pages = "".join((ROOT / f"docs/api/{name}.md").read_text() for name in ("gblend", "extension-points", "low-level"))
     assert sorted(re.findall(r"^::: gblend\.(\w+)$", pages, re.MULTILINE)) == sorted([*gblend.__all__, "lightning"])
+
+
+@pytest.mark.parametrize("name", ["fit", "compare"])
+def test_every_overload_has_the_arguments_of_its_function(name):
+    def arguments(function):
+        return [each for each in inspect.signature(function).parameters.values() if each.name != "dry_run"]
+
+    function = getattr(gblend, name)
+    assert [*map(arguments, typing.get_overloads(function))] == [arguments(function)] * 3

@@ -4,6 +4,7 @@ import html
 import math
 import os
 from collections.abc import Callable, Sequence
+from functools import partial
 from typing import Any, Literal
 
 import pyarrow as pa
@@ -16,6 +17,7 @@ from gblend.data.choose_window import Crops, Views
 from gblend.errors import InputError
 from gblend.report.defaults import CLIPS_PER_SPLIT, TITLE
 from gblend.report.freshness import update_report
+from gblend.report.next_comparison import with_next_comparison
 from gblend.results.comparison import ComparisonResult, compare_runs
 from gblend.results.run_notes import name_by_settings
 from gblend.results.table_columns import table_cells
@@ -42,13 +44,17 @@ class Comparison(Tabular):
         path: str,
         data: str = "",
         commands: Callable[[FinishedRun], list[str]] | None = None,
+        advise: Callable[..., ComparisonResult] = lambda result, **_: result,
         unfinished: Sequence[str] = (),
     ) -> None:
         self.path = path
         """The comparison directory; of several, the first."""
         self.unfinished = tuple(unfinished)
         """Names of the runs in it that have not finished, and are left out."""
-        self._result, self._data, self._commands = result, data, commands
+        self._result = advise(result)
+        self._data = data
+        self._commands = commands
+        self._advise = advise
         self._best = result.run_of(result.advice.method)
         self._next_steps = None if commands is None else [] if self._best is None else commands(self._best)
 
@@ -97,8 +103,7 @@ class Comparison(Tabular):
 
         ``brief`` leaves the detailed table and the reasons out, as `gblend compare` does.
         """
-        commands = [f"{program}{line.removeprefix('gblend')}" for line in self._next_steps or ()]
-        return self._result.to_text(columns=columns, next_steps=commands, brief=brief)
+        return self._result.to_text(columns=columns, next_steps=self._next_steps or (), program=program, brief=brief)
 
     def evaluate(
         self,
@@ -130,7 +135,14 @@ class Comparison(Tabular):
             runs, data=absolute(data) if data else "", split=split, views=windows, precision=precision, compute=compute
         )
         result = compare_runs(self._result.runs, data=absolute(data) if data else "")
-        return Comparison(result, path=self.path, data=self._data, commands=self._commands, unfinished=self.unfinished)
+        return Comparison(
+            result,
+            path=self.path,
+            data=self._data,
+            commands=self._commands,
+            advise=advise,
+            unfinished=self.unfinished,
+        )
 
     def save(self, out: PathLike) -> None:
         """Write ``table.json``, ``comparison.svg`` and ``report.html`` into a directory. `compare` has done that."""
@@ -165,7 +177,7 @@ class Comparison(Tabular):
         require_writable_file(absolute(out))
         result = self._result
         if data and result.lacks_groups:
-            result = compare_runs(result.runs, data=absolute(data))
+            result = self._advise(compare_runs(result.runs, data=absolute(data)), data=absolute(data))
         return report_on(
             result,
             out=absolute(out),
@@ -223,4 +235,7 @@ def load_comparison(*paths: PathLike, predict_by: str | None = None, measure_by:
     directories = [absolute(path) for path in paths]
     runs = [run for directory in directories for run in read_runs(directory, predict_by, measure_by)]
     unfinished = [name for directory in directories for name in unfinished_runs(directory)]
-    return Comparison(compare_runs(name_by_settings(runs)), path=directories[0], unfinished=unfinished)
+    result = compare_runs(name_by_settings(runs))
+    if unfinished:  # The next step is to finish them.
+        return Comparison(result, path=directories[0], unfinished=unfinished)
+    return Comparison(result, path=directories[0], advise=partial(with_next_comparison, out=directories[0]))

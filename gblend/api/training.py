@@ -6,35 +6,27 @@ from collections.abc import Callable, Iterable, Sequence
 from dataclasses import replace
 from functools import partial
 from numbers import Integral
-from typing import Any, Literal, SupportsIndex, overload
+from typing import Literal, SupportsIndex, overload
 
 from gblend.api.comparison import Comparison
 from gblend.api.run import Run
-from gblend.api.settings.begun_work import started_settings
 from gblend.api.settings.gpus import with_gpu_resources
+from gblend.api.settings.method_choice import method_to_fit, methods_to_compare
 from gblend.api.settings.resolve import Schedule, resolve_compute, resolve_settings, warn_of_late_changes
 from gblend.api.settings.training_clips import group_by_training_clips
 from gblend.api.settings.unused_warnings import warn_of_unused_settings
 from gblend.config import ComputeConfig, TrainConfig
 from gblend.data.annotations import fold_column
-from gblend.data.clip_index import resolve_modalities
 from gblend.dry_run.estimate import TrainingEstimate
 from gblend.dry_run.job import delete_dry_run, dry_run_plans
 from gblend.errors import InputError, JobError
-from gblend.methods import Method, MethodLike, Online, method_name
-from gblend.methods.own_settings import split_settings
-from gblend.methods.planning import (
-    asks_for_online,
-    default_method,
-    default_methods,
-    repeated_methods,
-    with_controls,
-)
-from gblend.methods.upgrades import begun_defaults, pretrains_by_default
+from gblend.methods import Method, MethodLike, method_name
+from gblend.methods.own_settings import implied_settings, override_implied, split_settings
 from gblend.process.logs import RUN_NOTES
-from gblend.recipes import RECIPES, Recipe, built_in_defaults, stored_recipe
+from gblend.recipes import Recipe, stored_recipe
 from gblend.report.commands import next_commands
 from gblend.report.freshness import import_figures, update_report
+from gblend.report.next_comparison import with_next_comparison
 from gblend.results.comparison import compare_runs
 from gblend.results.run_notes import divergence, has_diverged, require_useful
 from gblend.results.text_format import join_words
@@ -47,7 +39,6 @@ from gblend.schemas.checks import require
 from gblend.schemas.run import CONFIG_FILE, REPORT_FILE
 from gblend.search.trial_config import TrialConfig
 from gblend.storage.dataset_files import read_dataset_info
-from gblend.storage.documents import read_json
 from gblend.storage.files import exists
 from gblend.storage.outputs import claim_output, require_no_live_comparison
 from gblend.storage.paths import PathLike, absolute, path_text
@@ -59,12 +50,48 @@ SEEDS = (0, 1, 2)
 
 
 @overload
-def fit(data: PathLike, config: Recipe, *, dry_run: Literal[False] = False, **options: Any) -> Run: ...
+def fit(
+    data: PathLike,
+    config: Recipe,
+    *,
+    out: PathLike,
+    method: MethodLike | None = None,
+    seed: SupportsIndex | None = None,
+    schedule: Schedule | None = None,
+    init: PathLike | None = None,
+    compute: ComputeConfig | None = None,
+    after_epoch: AfterEpoch | None = None,
+    dry_run: Literal[False] = False,
+) -> Run: ...
 @overload
-def fit(data: PathLike, config: Recipe, *, dry_run: Literal[True], **options: Any) -> TrainingEstimate: ...
+def fit(
+    data: PathLike,
+    config: Recipe,
+    *,
+    out: PathLike,
+    method: MethodLike | None = None,
+    seed: SupportsIndex | None = None,
+    schedule: Schedule | None = None,
+    init: PathLike | None = None,
+    compute: ComputeConfig | None = None,
+    after_epoch: AfterEpoch | None = None,
+    dry_run: Literal[True],
+) -> TrainingEstimate: ...
 @overload
-def fit(data: PathLike, config: Recipe, *, dry_run: bool, **options: Any) -> Run | TrainingEstimate: ...
-def fit(  # pyright: ignore[reportInconsistentOverload]
+def fit(
+    data: PathLike,
+    config: Recipe,
+    *,
+    out: PathLike,
+    method: MethodLike | None = None,
+    seed: SupportsIndex | None = None,
+    schedule: Schedule | None = None,
+    init: PathLike | None = None,
+    compute: ComputeConfig | None = None,
+    after_epoch: AfterEpoch | None = None,
+    dry_run: bool,
+) -> Run | TrainingEstimate: ...
+def fit(
     data: PathLike,
     config: Recipe,
     *,
@@ -100,15 +127,16 @@ def fit(  # pyright: ignore[reportInconsistentOverload]
     stored = stored_recipe(config)
     if seed is None:
         seed = (stored and stored.seed) or 0
-    if stored and stored.method and not schedule:
-        method = method or split_settings(stored.method)[0]  # The file has their values, and flags must win.
     require(isinstance(seed, Integral), "seed", "a whole number", repr(seed))
     data, out, seed = absolute(data), absolute(out), int(seed)
     require(after_epoch is None or callable(after_epoch), "after_epoch", "a function", repr(after_epoch))
     compute = resolve_compute(compute, data, has_callback=after_epoch is not None)
 
     def choose(config: TrainConfig, schedule: TrialConfig | None) -> list[str]:
-        return [method_name(method) if method else _default_method(data, out, config, schedule)]
+        if stored and stored.method and not (method or schedule):
+            name = method_name(split_settings(stored.method)[0])  # The file has their values, and flags must win.
+            return [override_implied(name, config, implied_settings(name))]
+        return [method_name(method) if method else method_to_fit(data, out, config, schedule)]
 
     require(not (dry_run and after_epoch), "after_epoch", "None in a dry run, which has no scores", repr(after_epoch))
     require_no_live_comparison(out)
@@ -130,7 +158,7 @@ def fit(  # pyright: ignore[reportInconsistentOverload]
             )
         warn_of_unused_settings(resolved, [plan])
         if not exists(f"{out}/{CONFIG_FILE}"):
-            warn_of_late_changes(config, resolved.schedule)
+            warn_of_late_changes(config, resolved.schedule, resolved.methods)
         if dry_run:
             return _dry_run([plan], compute, out, started_s=started_s)
         callback = None if after_epoch is None else EpochCallback(method=name, report=after_epoch)
@@ -167,24 +195,49 @@ def _dry_run(plans: Sequence[Plan], compute: ComputeConfig, out: str, *, started
     return dry_run_plans(plans, compute, out=out, started_s=started_s)
 
 
-def _default_method(data: str, out: str, config: TrainConfig, schedule: TrialConfig | None) -> str:
-    if schedule is not None:
-        return schedule.method
-    stored = read_json(f"{out}/{CONFIG_FILE}") if exists(f"{out}/{CONFIG_FILE}") else None
-    if isinstance(stored, dict) and "method" in stored:
-        return str(stored["method"])
-    modalities = resolve_modalities(read_dataset_info(data), config.modalities)
-    pretrains = pretrains_by_default(started_settings(out, has_multi_label=False))
-    return default_method(modalities, config, built_in_defaults(config), pretrains=pretrains)
-
-
 @overload
-def compare(data: PathLike, config: Recipe, *, dry_run: Literal[False] = False, **options: Any) -> Comparison: ...
+def compare(
+    data: PathLike,
+    config: Recipe,
+    *,
+    out: PathLike,
+    methods: Sequence[MethodLike] = (),
+    seeds: Iterable[SupportsIndex] | None = None,
+    folds: str | int = "",
+    schedule: Schedule | None = None,
+    init: PathLike | None = None,
+    compute: ComputeConfig | None = None,
+    dry_run: Literal[False] = False,
+) -> Comparison: ...
 @overload
-def compare(data: PathLike, config: Recipe, *, dry_run: Literal[True], **options: Any) -> TrainingEstimate: ...
+def compare(
+    data: PathLike,
+    config: Recipe,
+    *,
+    out: PathLike,
+    methods: Sequence[MethodLike] = (),
+    seeds: Iterable[SupportsIndex] | None = None,
+    folds: str | int = "",
+    schedule: Schedule | None = None,
+    init: PathLike | None = None,
+    compute: ComputeConfig | None = None,
+    dry_run: Literal[True],
+) -> TrainingEstimate: ...
 @overload
-def compare(data: PathLike, config: Recipe, *, dry_run: bool, **options: Any) -> Comparison | TrainingEstimate: ...
-def compare(  # pyright: ignore[reportInconsistentOverload]
+def compare(
+    data: PathLike,
+    config: Recipe,
+    *,
+    out: PathLike,
+    methods: Sequence[MethodLike] = (),
+    seeds: Iterable[SupportsIndex] | None = None,
+    folds: str | int = "",
+    schedule: Schedule | None = None,
+    init: PathLike | None = None,
+    compute: ComputeConfig | None = None,
+    dry_run: bool,
+) -> Comparison | TrainingEstimate: ...
+def compare(
     data: PathLike,
     config: Recipe,
     *,
@@ -246,11 +299,12 @@ def train_comparison(
     # The commands to continue with have the paths as the user gave them.
     as_given = {"data": data, "out": f"{out.rstrip('/')}/best"}
     commands = partial(next_commands, **as_given, compute=compute or ComputeConfig())
+    advise = partial(with_next_comparison, out=out, data=data, compute=compute)
     data, out, seeds = absolute(data), absolute(out), tuple(seeds)
     compute = resolve_compute(compute, data)
     if min(seeds, default=0) < 0:  # Here, because folds change the seeds.
         raise InputError(f"seeds must not be negative, got {min(seeds)}")
-    choose = partial(_choose_methods, [methods] if isinstance(methods, str | type | Method) else methods, data, out)
+    choose = partial(methods_to_compare, [methods] if isinstance(methods, str | type | Method) else methods, data, out)
     with claim_output(out):
         resolved = resolve_settings(
             config,
@@ -289,39 +343,18 @@ def train_comparison(
             raise InputError(f"no clip of val or test in {data} has a label to compare by; `gblend train` needs none")
         warn_of_unused_settings(resolved, plans)
         if not run_names(out):
-            warn_of_late_changes(config, resolved.schedule)
+            warn_of_late_changes(config, resolved.schedule, resolved.methods)
         logger.info(f"comparing {_planned(plans, names, seeds=seeds, folds=folds)}")
         if dry_run:
             return _dry_run(plans, compute, out, started_s=started_s)
         _train(plans, compute, out)
         runs = [read_run(run.directory, config.predict_by, config.measure_by) for plan in plans for run in plan.runs]
-        comparison = Comparison(compare_runs(runs, data=data), path=out, data=data, commands=commands)
+        comparison = Comparison(compare_runs(runs, data=data), path=out, data=data, commands=commands, advise=advise)
         save(comparison, out)
     trained = [run for run in runs if run.history]
     if trained and all(map(has_diverged, trained)):
         raise JobError(f"no model is of any use: {divergence(trained[0])}")
     return comparison
-
-
-def _choose_methods(
-    methods: Sequence[MethodLike], data: str, out: str, config: TrainConfig, schedule: TrialConfig | None
-) -> tuple[str, ...]:
-    """Return the names of the methods to compare."""
-    modalities = resolve_modalities(read_dataset_info(data), config.modalities)
-    names = [*map(method_name, methods)] or [
-        *default_methods(modalities, config),
-        *([schedule.method] if schedule else []),
-    ]
-    if not methods and len(modalities) > 1:
-        names += begun_defaults(run_names(out))
-        # A custom recipe may have super-epochs of any length.
-        if asks_for_online(config, built_in_defaults(config), names, lengths=config.base_recipe in RECIPES):
-            names.append(Online().name)
-    names = [*with_controls(names, modalities, config)]
-    repeated = repeated_methods(names, modalities, config)
-    for name, reason in repeated.items():
-        logger.info(f"{name} is left out: {reason}")
-    return tuple(name for name in dict.fromkeys(names) if name not in repeated)
 
 
 def _planned(plans: Sequence[Plan], chosen: Sequence[str], *, seeds: Sequence[int], folds: str) -> str:

@@ -18,6 +18,7 @@
     fixed            all heads, weights set by hand                            N
     uncertainty      all heads, weights learned with the model                 N        (Kendall et al., CVPR 2018)
     tracked          all heads, weights from their own last super-epoch        N
+    probe-free       tracked since the start; the weights also slow encoders   N
     offline          all heads, weights from full-length probes                N + (k + 1) N   (Algorithm 2)
     online           all heads, weights from probes at every super-epoch       N + (k + 1) N   (Algorithm 3)
     ensemble         nothing; joins predictions of the unimodal runs           k N      (Du et al., ICML 2023)

@@ -1,7 +1,7 @@
 """Gradient-Blending (Wang, Tran, Feiszli, CVPR 2020): loss weights from how each branch overfits and generalizes.
 
 A *probe* trains one branch alone. Between its two ends, the loss on the holdout clips V falls by G, and its gap to the
-training loss grows by O. The weight of the branch's head is G / O^2, normalized (Eq. 6, `gblend.ogr`). The three
+training loss grows by O. The weight of the branch's head is G / O^2, normalized (Eq. 6, `gblend.ogr`). The
 methods differ in where the probes come from.
 """
 
@@ -111,7 +111,7 @@ class Tracked(Method, name="tracked"):
     weight back. O and G since the start of the run (``blend.track_since``) keep what it has overfitted before.
     """
 
-    label = "Gradient-Blending without probes"
+    label = "tracked Gradient-Blending"
     description = DESCRIPTION
     settings = (*RULES, "smoothing", "track_since", "encoder_rates")
     estimates_weights = True
@@ -119,9 +119,10 @@ class Tracked(Method, name="tracked"):
     def check(self, config: TrainConfig, modalities: Sequence[str], tasks: Mapping[str, Task]) -> None:
         """Require a second super-epoch."""
         if config.epochs <= config.blend.first_epochs:
+            lower = "lower --blend.first-epochs, or " if config.epochs > 1 else ""
             raise InputError(
-                f"method tracked needs an epoch after its first super-epoch, got {config.epochs} epochs and "
-                f"blend.first_epochs {config.blend.first_epochs}; lower --blend.first-epochs, or train longer"
+                f"method {self.name} needs an epoch after its first super-epoch, got {config.epochs} epochs and "
+                f"blend.first_epochs {config.blend.first_epochs}; {lower}train longer"
             )
 
     def super_epochs(self, config: TrainConfig) -> list[int]:
@@ -135,3 +136,19 @@ class Tracked(Method, name="tracked"):
         blend = super_epoch.config.blend
         is_whole_run = blend.track_since == "start" or super_epoch.start_epoch == blend.first_epochs
         return super_epoch.estimator.from_last_epochs(super_epoch.start_epoch if is_whole_run else blend.next_epochs)
+
+
+class ProbeFree(Tracked, name="probe-free"):
+    """`Tracked` with the settings `PROBE_FREE`, which `gblend.methods.own_settings` applies. The paper has neither."""
+
+    label = "probe-free Gradient-Blending"
+    description = f"{DESCRIPTION}, and its encoder learns more slowly"
+
+
+PROBE_FREE = {
+    "blend.first_epochs": 1,
+    "blend.next_epochs": 1,
+    "blend.track_since": "start",
+    "blend.encoder_rates": "weighted",
+}
+"""Stored runs rely on these values, which the name ``probe-free`` stands for."""

@@ -40,6 +40,7 @@ BUILT_IN: dict[str, Method] = {
         baselines.Fixed(),
         Uncertainty(),
         gradient_blending.Tracked(),
+        gradient_blending.ProbeFree(),
         gradient_blending.Offline(),
         gradient_blending.Online(),
         baselines.Ensemble(),
@@ -49,6 +50,9 @@ BUILT_IN: dict[str, Method] = {
 """The built-in methods but the unimodal ones, in the order of tables: from the simplest to the most elaborate."""
 
 SYNONYMS = {"gblend-offline": "offline", "gblend-online": "online"}
+
+MAX_SETTINGS_CHARS = 40
+"""Longer settings of a variant are left to a legend."""
 
 MethodLike = str | Method | type[Method]
 """A method, its class or its name."""
@@ -71,8 +75,12 @@ class RunSpec:
         ('uni-rgb-s3', 'lab-Mix-...-s0')
         """
         name, _, arguments = self.method.partition("(")
-        variant = f"-{sha256(arguments.encode()).hexdigest()[:6]}" if arguments else ""
+        variant = f"-{_checksum(arguments)}" if arguments else ""
         return f"{re.sub('[:+]', '-', name)}{variant}-s{self.seed}"
+
+
+def _checksum(arguments: str) -> str:
+    return sha256(arguments.encode()).hexdigest()[:6]
 
 
 def find_method(name: str) -> Method:
@@ -177,17 +185,31 @@ def modality_of_row(row: str) -> str:
     return row.removeprefix(UNIMODAL_PREFIX) if row.startswith(UNIMODAL_PREFIX) else ""
 
 
+def short_name(row: str) -> str:
+    """Return the name of a row, in which long settings give way to the checksum that its run directories have.
+
+    >>> short_name("naive(epochs=3)"), short_name("naive(epochs=3,optim.learning_rate=0.1,optim.name='sgd')")
+    ('naive(epochs=3)', 'naive #...')
+    """
+    settings = row.partition("(")[2]
+    return row if len(settings) <= MAX_SETTINGS_CHARS else f"{base_name(row)} #{_checksum(settings)}"
+
+
+def variant_legend(rows: Iterable[str]) -> list[str]:
+    """Return a line for each row that `short_name` abbreviates."""
+    return [f"{short_name(row).rpartition(' ')[2]} is {row}" for row in rows if short_name(row) != row]
+
+
 def label_of_row(row: str) -> str:
     """Name a row in a sentence.
 
     >>> label_of_row("equal"), label_of_row("uni:rgb")
     ('equal weights', 'rgb alone')
     """
-    name = name_in_row(row)
-    if modality := modality_of_row(name):
-        return f"{modality} alone{row.removeprefix(name.partition('(')[0])}"
-    label = method_of_row(row).label
-    return f"{label}{row.removeprefix(name.partition('(')[0])}" if label else row
+    name = base_name(row)
+    modality = modality_of_row(name)
+    label = f"{modality} alone" if modality else method_of_row(row).label
+    return (label or name) + short_name(row).removeprefix(name)
 
 
 def all_methods(modalities: Sequence[str]) -> tuple[str, ...]:

@@ -1,7 +1,7 @@
 """Settings of one method of a comparison, which are part of its name: ``naive(optim.learning_rate=0.01)``."""
 
 import re
-from collections.abc import Mapping
+from collections.abc import Iterable, Mapping
 from functools import cache
 from operator import attrgetter
 from typing import Any
@@ -9,9 +9,10 @@ from typing import Any
 from gblend.config import TrainConfig
 from gblend.config.custom_code import accepted_keywords, format_call, parse_keywords
 from gblend.config.roles import Role, names_with
-from gblend.config.settings import setting_names
+from gblend.config.settings import setting_names, setting_of
 from gblend.errors import InputError
 from gblend.methods.base import UNIMODAL_PREFIX
+from gblend.methods.gradient_blending import PROBE_FREE, ProbeFree
 
 TRAIN_ON = "blend.train_on"
 
@@ -70,9 +71,40 @@ def join_settings(name: str, settings: Mapping[str, Any]) -> str:
     return format_call(path, {**(parse_keywords(text) if parenthesis else {}), **dict(sorted(settings.items()))})
 
 
+def implied_settings(name: str) -> dict[str, Any]:
+    """Return the settings that the name of a method stands for, unless it has other values in parentheses."""
+    return dict(PROBE_FREE) if name.partition("(")[0] == ProbeFree().name else {}
+
+
+def own_settings(name: str) -> dict[str, Any]:
+    """Return all settings that a method does not take from the shared configuration."""
+    return implied_settings(name) | split_settings(name)[1]
+
+
+def own_names(name: str) -> list[str]:
+    """Name the settings and arguments of a stored run's method, without importing a custom one."""
+    _, has_arguments, arguments = name.partition("(")
+    return [*implied_settings(name), *(parse_keywords(arguments) if has_arguments else ())]
+
+
+def override_implied(name: str, config: TrainConfig, chosen: Iterable[str]) -> str:
+    """Return the name of a method whose implied settings yield to the ``chosen`` ones of a configuration.
+
+    >>> override_implied("probe-free", TrainConfig(name="doc"), ["epochs", "blend.next_epochs"])
+    'probe-free(blend.next_epochs=5)'
+    """
+    implied = implied_settings(name)
+    values = {key: setting_of(config, key) for key in chosen if key in implied}
+    overrides = {key: value for key, value in values.items() if value != implied[key]}
+    if not overrides:
+        return name
+    method, settings = split_settings(name)
+    return join_settings(method, overrides | settings)
+
+
 def with_own_settings(name: str, config: TrainConfig) -> TrainConfig:
     """Return the configuration of a method, given the shared configuration of a comparison."""
-    _, settings = split_settings(name)
+    settings = own_settings(name)
     try:
         return config.with_settings(settings) if settings else config
     except InputError as error:

@@ -236,7 +236,7 @@ def unread_settings(
 
     >>> config = TrainConfig(name="doc", blend=BlendConfig(staleness=1), later=("1 blend.smoothing 0.5",))
     >>> unread_settings(["equal"], config)
-    {'blend.staleness': ('online',), 'blend.smoothing': ('tracked', 'online')}
+    {'blend.staleness': ('online',), 'blend.smoothing': ('tracked', 'probe-free', 'online')}
     """
     recipe = recipe or built_in_defaults(config)
     defaults = {name: (*RECIPE_VALUES[name], getattr(recipe.blend, name)) for name in METHOD_SETTINGS}

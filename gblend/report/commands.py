@@ -24,6 +24,7 @@ from gblend.estimation.estimate_weights import MIN_CLIPS
 from gblend.holdout import hold_out
 from gblend.methods import is_custom, method_of_row, modality_of_row, name_in_row
 from gblend.methods.average import Average
+from gblend.methods.own_settings import implied_settings
 from gblend.methods.planning import METHOD_SETTINGS, has_fused_head, unread_settings
 from gblend.process.invocation import current_invocation
 from gblend.recipes import RECIPES, UNTIL_LEARNED, small_cpu
@@ -111,6 +112,7 @@ def _read_by(methods: Sequence[str], changed: dict[str, Any], config: Mapping[st
         unread.add(RIVALS)
     if not has_fused_head(methods):
         unread.add("modality_dropout")
+    unread |= set.intersection(*({*implied_settings(method)} for method in methods))  # Their names have these.
     lengths = {f"blend.{name}": config["blend"][name] for name in ("first_epochs", "next_epochs")}
     run = with_settings(TrainConfig(name=""), {"epochs": config["epochs"], "later": config["later"], **lengths})
     unread_changes, late = unread_settings(methods, run), late_changes(run)

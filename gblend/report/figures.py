@@ -173,7 +173,7 @@ def weights_figure(runs: Sequence[FinishedRun], *, size_px: tuple[int, int] = PA
             drawn.axes.set(xlabel="epoch", ylabel="loss weight", title=group.title)
         panels.append(drawn.svg)
     if not panels:
-        return Figure(missing="No run estimated loss weights. The methods tracked, offline and online do.")
+        return Figure(missing="No run estimated loss weights. The methods probe-free, offline and online do.")
     return Figure(panels=tuple(panels), caption=_weights_caption(runs))
 
 

@@ -43,7 +43,7 @@ def ogr_figure(runs: Sequence[FinishedRun]) -> Figure:
         cut = cut or any(value > _ogr_top(values) for value in values)
     if not panels:
         return Figure(
-            missing="No run estimated loss weights, so there is no OGR. The methods tracked, offline and online do."
+            missing="No run estimated loss weights, so there is no OGR. The methods probe-free, offline and online do."
         )
     note = "An open bar or dot at the top means that the OGR is beyond the axis." if cut else ""
     return Figure(panels=tuple(panels), note=note, caption=_caption(runs))

@@ -29,6 +29,7 @@ from matplotlib.axes import Axes
 from matplotlib.figure import Figure as Canvas
 
 from gblend.config.settings import flatten_settings
+from gblend.results.text_format import wrap_name
 from gblend.schemas.heads import FUSED
 from gblend.storage.files import write_bytes
 
@@ -153,20 +154,6 @@ def panel(name: str, label: str, *, heads: tuple[str, ...], size_px: tuple[int, 
         buffer = io.StringIO()
         figure.savefig(buffer, format="svg", metadata={"Date": None})
     drawn.svg = _inline(buffer.getvalue(), name=name, label=label, heads=heads, width_px=size_px[0])
-
-
-def wrap_name(text: str, columns: int) -> str:
-    """Break a text into lines: at spaces, and between the settings in the name of a method.
-
-    >>> wrap_name("tracked(a=1,b=2): OGR", 12).splitlines()
-    ['tracked(a=1,', 'b=2): OGR']
-    """
-    lines = [""]
-    for part in re.findall(rf"[^ ,(]{{1,{columns}}}[ ,(]*|[ ,(]+", text):
-        if lines[-1] and len(lines[-1] + part.rstrip()) > columns:
-            lines.append("")
-        lines[-1] += part
-    return "\n".join(map(str.rstrip, lines))
 
 
 def _grow(axes: Axes, height_px: float) -> None:

@@ -10,6 +10,7 @@ from markupsafe import Markup
 
 from gblend.data.dataset_summary import DatasetCounts
 from gblend.methods import label_of_row, method_of_row
+from gblend.methods.names import variant_legend
 from gblend.report.class_figure import class_figure, load_gains
 from gblend.report.confusion_figure import confusion_figure, load_confusion
 from gblend.report.epoch_ogr_figure import epoch_figure
@@ -23,6 +24,7 @@ from gblend.report.run_overview import run_advice, run_overview
 from gblend.report.sample_clips import SampleClip, SamplePredictions, animation, logmel_svg, right_counts
 from gblend.report.score_figures import accuracy_figure, advice_caption, advice_figure
 from gblend.report.step_figures import step_views
+from gblend.results.advice import NEXT_COMPARISON_TITLE
 from gblend.results.choice import best_joint_method, best_method
 from gblend.results.comparison import ComparisonResult, next_steps_title
 from gblend.results.method_runs import ACCURACY_UNITS, estimated_groups
@@ -95,6 +97,8 @@ def write_report(
         verdict_columns=verdict_columns(table, comparison.predictors[0]) if len(table.rows) > 1 else [],
         verdict_labels=[label_of_row(row.method) for row in table.rows],
         verdict_caption=verdict_caption(table, advice.guess),
+        variant_legend=variant_legend(row.method for row in table.rows),
+        next_comparison_title=NEXT_COMPARISON_TITLE,
         next_intro=next_steps_title(next_steps),
         next_steps=next_steps,
         joint_predictor=PREDICTOR_NAMES[table.joint_predictor],

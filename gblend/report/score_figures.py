@@ -6,10 +6,10 @@ from collections.abc import Sequence
 from matplotlib.ticker import MaxNLocator
 
 from gblend.methods import label_of_row
-from gblend.report.page import INK, MUTED, PAPER, Figure, head_ink, name_rows, panel, wrap_name
+from gblend.report.page import INK, MUTED, PAPER, Figure, head_ink, name_rows, panel
 from gblend.results.advice import Advice
 from gblend.results.table import ComparisonTable, MethodRow
-from gblend.results.text_format import decimal
+from gblend.results.text_format import decimal, wrap_name
 from gblend.schemas.heads import FUSED
 
 NAME_COLUMNS = 26

@@ -34,6 +34,8 @@ EACH_TASK = "The tables of the single tasks show which of them were learned."
 RARE_CLASSES = "Some classes are rare: with `gblend train --loss.class-weights balanced`, all count the same."
 """What to do first if the models name the most frequent class for every clip."""
 
+NEXT_COMPARISON_TITLE = "No fused head has recovered the loss. To add the remedies that are untried:"
+
 RARE_CLASSES_FROM = 0.1
 """Show the class-imbalance hint if the largest class is more frequent by this much than an average class, and than
 the best balanced accuracy."""
@@ -55,11 +57,14 @@ class Advice:
     """Score of guessing; None if unknown."""
     headline: str = ""
     """A title for a page whose scores show nothing; otherwise empty."""
+    next_comparison: str = ""
+    """The command that adds untried remedies, if joint training still hurts (`gblend.report.next_comparison`)."""
 
     @property
     def sentences(self) -> list[str]:
         """All sentences, for the JSON document."""
-        return [*self.answers, *filter(None, [self.explanation]), *self.reasons]
+        next_step = [f"{NEXT_COMPARISON_TITLE} `{self.next_comparison}`"] if self.next_comparison else []
+        return [*self.answers, *filter(None, [self.explanation]), *self.reasons, *next_step]
 
 
 def advise(table: ComparisonTable, guess: Guess | None, *, val_guess: Guess | None = None) -> Advice:

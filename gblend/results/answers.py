@@ -4,7 +4,7 @@ import math
 
 from gblend.methods import label_of_row, method_of_row, modality_of_row
 from gblend.methods.base import UNIMODAL_PREFIX
-from gblend.methods.names import base_name
+from gblend.methods.names import base_name, short_name
 from gblend.results.differences import Difference
 from gblend.results.paired_interval import MIN_GROUPS, ROUNDING
 from gblend.results.table import BEST_SINGLE, EQUAL, NAIVE, ComparisonTable, MethodRow
@@ -34,7 +34,7 @@ def what_narrows(difference: Difference, *, folds: int | None) -> str:
     if folds is not None and folds < MIN_GROUPS:
         return f"`--folds {MIN_GROUPS}` would narrow it most."
     if len(difference.seeds) == folds:  # One seed on each fold does not show the part of the seeds.
-        return "More seeds on each fold may narrow it, and otherwise more clips."
+        return "More seeds or clips may narrow the interval."
     return "More clips, of new groups, would narrow it most."
 
 
@@ -45,18 +45,19 @@ def joint_training_answer(table: ComparisonTable) -> str:
     single = table.control(BEST_SINGLE)
     if naive is None or single is None:
         return f"{unknown}: that takes scores of `naive` and `uni:MODALITY`." if naive or _remedies(table) else ""
+    name = short_name(naive.method)
     difference = naive.differences.get(BEST_SINGLE)
     if difference is None:
-        return f"{unknown}: {naive.method} and {label_of_row(single.method)} share no seed and clips."
+        return f"{unknown}: {name} and {label_of_row(single.method)} share no seed and clips."
     scores = (
-        f"{naive.method} scores {decimal(difference.baseline_score + difference.mean)}, {label_of_row(single.method)} "
+        f"{name} scores {decimal(difference.baseline_score + difference.mean)}, {label_of_row(single.method)} "
         f"{decimal(difference.baseline_score)} ({with_interval(difference)}{_limits(table, naive, single, difference)})"
     )
     is_clear = difference.is_clear and not _leads_with_more_epochs(table, naive, single, difference)
     fits = f"{decimal(naive.training.score)} against {decimal(single.training.score)}"
     has_same_clips = naive.training.clips == single.training.clips
     unscored = _unscored_modalities(table, naive)
-    if has_same_clips and naive.training.score < min(FITS, single.training.score - FIT_MARGIN):
+    if _underfits(naive, single):
         is_worse = difference.mean <= 0
         certainty = "is clearly" if is_clear and (is_worse or not unscored) else "may be"
         return (
@@ -77,6 +78,28 @@ def joint_training_answer(table: ComparisonTable) -> str:
     if is_clear:
         return f"Joint training clearly helps: {scores}."
     return " ".join(filter(None, [f"{unknown}: {scores}.", _bounds(difference), _next_step(table, difference)]))
+
+
+def _underfits(naive: MethodRow, single: MethodRow) -> bool:
+    has_same_clips = naive.training.clips == single.training.clips
+    return has_same_clips and naive.training.score < min(FITS, single.training.score - FIT_MARGIN)
+
+
+def has_unrecovered_loss(table: ComparisonTable) -> bool:
+    """Return whether the first answer is that joint training clearly hurts, and no fused head has recovered the loss.
+
+    One has if it is not clearly worse than the best modality. A wide interval alone would pass that test, so the head
+    must also regain half of the loss.
+    """
+    naive = table.control(NAIVE)
+    single = table.control(BEST_SINGLE)
+    if naive is None or single is None or (loss := naive.differences.get(BEST_SINGLE)) is None:
+        return False
+    is_clear = loss.is_clear and not _leads_with_more_epochs(table, naive, single, loss)
+    if not is_clear or loss.mean > 0 or _underfits(naive, single):
+        return False
+    gaps = filter(None, (row.differences.get(BEST_SINGLE) for row in _remedies(table)))
+    return not any(gap.mean >= (0 if gap.is_clear else loss.mean / 2) for gap in gaps)
 
 
 def _bounds(difference: Difference) -> str:
@@ -110,7 +133,7 @@ def remedy_answer(table: ComparisonTable, *, after: str) -> str:
         difference = remedy.differences.get(name)
         if control is None or difference is None:
             continue
-        label = control.method if name == NAIVE else label_of_row(control.method)
+        label = short_name(control.method) if name == NAIVE else label_of_row(control.method)
         against = f"{label} ({with_interval(difference)}{_limits(table, remedy, control, difference)})"
         if difference.is_clear and not _leads_with_more_epochs(table, remedy, control, difference):
             verbs = ("beats", "beat") if difference.mean > 0 else ("loses to", "lose to")

@@ -12,7 +12,8 @@ import numpy as np
 from gblend.data.choose_window import CENTRAL
 from gblend.methods import label_of_row
 from gblend.methods.average import Average
-from gblend.results.advice import Advice, advise
+from gblend.methods.names import variant_legend
+from gblend.results.advice import NEXT_COMPARISON_TITLE, Advice, advise
 from gblend.results.comparison_table import comparison_tables
 from gblend.results.differences import Differences
 from gblend.results.predictor_scores import PredictorRow, left_without, predictor_rows
@@ -20,7 +21,7 @@ from gblend.results.run_notes import divergence, has_diverged, notes_on, was_sti
 from gblend.results.stored_predictions import StoredPredictions
 from gblend.results.table import ComparisonTable
 from gblend.results.table_columns import columns_to_text, table_to_text, verdict_caption, verdict_columns, views_columns
-from gblend.results.text_format import wrapped
+from gblend.results.text_format import LOG_COLUMNS, wrap_name, wrapped
 from gblend.results.views import ViewScores, with_evaluations
 from gblend.runs.finished_runs import FinishedRun
 from gblend.schemas.heads import branch_of, task_key_of
@@ -60,7 +61,9 @@ class ComparisonResult:
         """Return the first run of a method, or None."""
         return next((run for run in self.runs if run.result.method == method), None)
 
-    def to_text(self, *, columns: int | None, next_steps: Sequence[str] = (), brief: bool = False) -> str:
+    def to_text(
+        self, *, columns: int | None, next_steps: Sequence[str] = (), program: str = "gblend", brief: bool = False
+    ) -> str:
         """Return the verdict with its table, the commands to continue with, the tables, and the reasons.
 
         ``columns`` is the width of the terminal. None: there is no terminal and no limit. ``brief`` leaves tables
@@ -70,10 +73,14 @@ class ComparisonResult:
         parts = [wrapped("\n".join([*advice.answers, advice.explanation]).rstrip(), columns)]
         if is_comparison := len(self.table.rows) > 1:
             labels = [label_of_row(row.method) for row in self.table.rows]
-            scores = columns_to_text(labels, verdict_columns(self.table, self.predictors[0]))
-            parts.append(f"{scores}\n{wrapped(verdict_caption(self.table, advice.guess), columns)}")
+            scores = columns_to_text(labels, verdict_columns(self.table, self.predictors[0]), width=columns)
+            caption = wrapped(verdict_caption(self.table, advice.guess), columns)
+            legend = variant_legend(row.method for row in self.table.rows)
+            parts.append("\n".join([scores, caption, *(wrap_name(line, columns or LOG_COLUMNS) for line in legend)]))
+        if advice.next_comparison:
+            parts.append(_commands_text(wrapped(NEXT_COMPARISON_TITLE, columns), [advice.next_comparison], program))
         if next_steps:
-            parts.append("\n".join([next_steps_title(next_steps), *(f"  {line}" for line in next_steps)]))
+            parts.append(_commands_text(next_steps_title(next_steps), next_steps, program))
         if brief and is_comparison:
             notes = "\n".join(wrapped(f"- {note}", columns) for note in self.notes)
             return "\n\n".join(filter(None, [notes, *parts]))
@@ -81,7 +88,8 @@ class ComparisonResult:
             title = f"{table.metric_label}\n\n" if len(self.tables) > 1 else ""
             parts.append(title + table_to_text(table, columns=columns))
         if self.views:
-            parts.append(columns_to_text(*views_columns(self.views, self.table, metrics=(self.table.metric,))))
+            by_views = views_columns(self.views, self.table, metrics=(self.table.metric,))
+            parts.append(columns_to_text(*by_views, width=columns))
         remarks = [*advice.reasons, *self.notes]
         return "\n".join(["\n\n".join(parts), *(wrapped(f"- {remark}", columns) for remark in remarks)])
 
@@ -97,6 +105,10 @@ class ComparisonResult:
             **({"views": [to_json(each) for each in self.views]} if self.views else {}),
             **({"by_task": {values["task"]: values for values in by_task}} if by_task else {}),
         }
+
+
+def _commands_text(title: str, commands: Sequence[str], program: str) -> str:
+    return "\n".join([title, *(f"  {program}{line.removeprefix('gblend')}" for line in commands)])
 
 
 def next_steps_title(commands: Sequence[str]) -> str:

@@ -12,7 +12,7 @@ from gblend.results.differences import Difference
 from gblend.results.noise import Spread
 from gblend.results.predictor_scores import PredictorRow
 from gblend.results.table import BASELINES, ComparisonTable
-from gblend.results.text_format import PREDICTOR_NAMES, aligned, decimal, wrapped
+from gblend.results.text_format import PREDICTOR_NAMES, aligned_within, decimal, wrapped
 from gblend.results.views import ViewScores
 from gblend.schemas.heads import FUSED
 from gblend.schemas.run import STACK
@@ -170,7 +170,7 @@ def table_to_text(table: ComparisonTable, *, columns: int | None = None) -> str:
     note = f"Mean and standard deviation (SD) over {table.repeat}s. " if table.min_seeds > 1 else ""
     note += "'cost' is relative to naive training, with probes and all models that a method builds on."
     note = " ".join(filter(None, [note, table.windows_text, *table.predictor_notes]))
-    return f"{aligned(titles, lines)}\n{wrapped(note, columns)}"
+    return f"{aligned_within(titles, lines, columns)}\n{wrapped(note, columns)}"
 
 
 def views_columns(
@@ -189,10 +189,10 @@ def views_columns(
     return methods, [column for column in columns if column.is_filled]
 
 
-def columns_to_text(methods: Sequence[str], columns: Sequence[Column]) -> str:
-    """Return columns aligned, with a line for each method."""
+def columns_to_text(methods: Sequence[str], columns: Sequence[Column], *, width: int | None = None) -> str:
+    """Return columns aligned, with a row for each method. ``width`` is that of the terminal."""
     lines = [[method, *(str(column.cells[at]) for column in columns)] for at, method in enumerate(methods)]
-    return aligned(["method", *(column.title for column in columns)], lines)
+    return aligned_within(["method", *(column.title for column in columns)], lines, width)
 
 
 def _balanced(table: ComparisonTable) -> list[Column]:

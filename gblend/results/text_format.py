@@ -4,6 +4,7 @@ These are the names and order of heads and predictors, parts of sentences, numbe
 """
 
 import math
+import re
 import textwrap
 from collections.abc import Callable, Iterable, Sequence
 
@@ -30,6 +31,11 @@ PREDICTOR_MEANINGS = {
     STACK: "a weighted sum of all heads' log-probabilities, fitted on V",
 }
 """How each predictor predicts."""
+
+LOG_COLUMNS = 120
+"""Width of tables if there is no terminal."""
+
+MIN_NAME_COLUMNS = 16
 
 
 def verb_form(method: str, singular: str, plural: str) -> str:
@@ -156,6 +162,31 @@ def aligned(titles: Sequence[str], lines: Sequence[Sequence[str]]) -> str:
         return "  ".join(pad(text, width) for pad, text, width in zip(pads, line, widths, strict=True)).rstrip()
 
     return "\n".join([joined(titles), "  ".join("-" * width for width in widths), *map(joined, lines)])
+
+
+def aligned_within(titles: Sequence[str], lines: Sequence[Sequence[str]], columns: int | None) -> str:
+    """Return `aligned`, in which the names of the first column continue on further lines if the table is too wide."""
+    others = sum(2 + max(map(len, cells)) for cells in [*zip(titles, *lines, strict=True)][1:])
+    width = max((columns or LOG_COLUMNS) - others, MIN_NAME_COLUMNS)
+    rows = []
+    for name, *cells in lines:
+        first, *rest = wrap_name(name, width - 3).splitlines() if len(name) > width else [name]
+        rows += [[first, *cells], *([f"  {part}", *[""] * len(cells)] for part in rest)]
+    return aligned(titles, rows)
+
+
+def wrap_name(text: str, columns: int) -> str:
+    """Break a text into lines: at spaces, and between the settings in the name of a method.
+
+    >>> wrap_name("tracked(a=1,b=2): OGR", 12).splitlines()
+    ['tracked(a=1,', 'b=2): OGR']
+    """
+    lines = [""]
+    for part in re.findall(rf"[^ ,(]{{1,{columns}}}[ ,(]*|[ ,(]+", text):
+        if lines[-1] and len(lines[-1] + part.rstrip()) > columns:
+            lines.append("")
+        lines[-1] += part
+    return "\n".join(map(str.rstrip, lines))
 
 
 def wrapped(text: str, columns: int | None) -> str:

@@ -16,9 +16,9 @@ from gblend.config.roles import Role, names_with
 from gblend.config.settings import with_settings
 from gblend.config.versions import BASE_RECIPE, VERSION, VERSION_KEY
 from gblend.errors import InputError
-from gblend.methods import MethodLike, find_method, method_name
+from gblend.methods import MethodLike, Tracked, find_method, method_name
 from gblend.methods.average import Average
-from gblend.methods.own_settings import split_settings
+from gblend.methods.own_settings import implied_settings, split_settings
 from gblend.schemas.run import SEARCH_FILE
 from gblend.search.upgrades import upgrade_schedule
 from gblend.storage.documents import read_optional, write_json
@@ -56,9 +56,10 @@ class TrialConfig:
         found = find_method(name)
         if found.heads not in ("all", "fused") or found.has_solver or isinstance(found, Average):
             raise InputError(f"the method of a schedule must train a multimodal model by epochs, got {name!r}")
-        object.__setattr__(self, "method", name)
+        implied = implied_settings(name)  # A search may change these, so it spells ``probe-free`` out.
+        object.__setattr__(self, "method", Tracked().name if implied else name)
         given = {key: hide_signature(v) if isinstance(v, str) else v for key, v in (settings or {}).items()}
-        object.__setattr__(self, "settings", given | own)
+        object.__setattr__(self, "settings", implied | given | own)
         object.__setattr__(self, "settings_version", settings_version)
 
     def config(self, recipe: TrainConfig) -> TrainConfig:

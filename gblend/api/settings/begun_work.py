@@ -2,9 +2,9 @@
 
 from typing import Any
 
-from gblend.config.custom_code import parse_keywords
 from gblend.config.settings import flatten_settings
 from gblend.config.versions import VERSION_KEY, upgrade_settings
+from gblend.methods.own_settings import own_names
 from gblend.methods.upgrades import settings_not_inherited
 from gblend.schemas.run import CONFIG_FILE
 from gblend.search.trial_config import SEARCH_FILE
@@ -24,8 +24,9 @@ def started_settings(out: str, *, has_multi_label: bool) -> dict[str, Any]:
     """Return the settings, by dotted name, of the run, comparison or search that has started in a directory, if any."""
     stored = stored_settings(out)
     started = [flatten_settings(upgrade_settings(each, has_multi_label=has_multi_label)) for each in stored]
-    # A later version may have added runs, and a method with arguments may have settings of its own.
-    first = min(started, key=lambda settings: (settings[VERSION_KEY], "(" in settings.get("method", "")), default={})
-    _, has_arguments, arguments = first.get("method", "").partition("(")
-    own = [*(parse_keywords(arguments) if has_arguments else ()), *settings_not_inherited(started)]
+    # A later version may have added runs, and a method may have settings of its own.
+    first = min(
+        started, key=lambda settings: (settings[VERSION_KEY], bool(own_names(settings.get("method", "")))), default={}
+    )
+    own = [*own_names(first.get("method", "")), *settings_not_inherited(started)]
     return {name: value for name, value in first.items() if name not in own}

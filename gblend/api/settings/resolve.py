@@ -14,7 +14,7 @@ A setting has the value of the last of these origins that gives it one:
 
 So 2 to 5 fill in only what nobody has chosen. They are computed last, because they depend on the choices. A choice that
 contradicts begun work stays, and the run directory refuses it. The settings in the name of a method apply on top, to
-its runs alone (`gblend.methods.own_settings`).
+its runs alone (`gblend.methods.own_settings`). Those that ``probe-free`` implies yield only to 8.
 """
 
 import logging
@@ -51,8 +51,9 @@ from gblend.config.versions import (
     unchosen_settings,
 )
 from gblend.data.annotations import read_folds, with_annotations
+from gblend.data.fold_notes import missing_value_notes
 from gblend.errors import InputError
-from gblend.methods.own_settings import TRAIN_ON
+from gblend.methods.own_settings import TRAIN_ON, override_implied, with_own_settings
 from gblend.networks.pretrained import trained_with
 from gblend.process.machine_limits import is_on_cluster
 from gblend.recipes import (
@@ -153,7 +154,9 @@ def resolve_settings(
         if trained is not None:
             warn_of_other_windows(traced.config, trained, stored_fps=info.features.rgb.fps)
     with traced.explain_errors():
-        methods = tuple(choose_methods(traced.config, schedule))
+        names = choose_methods(traced.config, schedule)
+        of_user = traced.names_from(Origin.USER)
+        methods = tuple(dict.fromkeys(override_implied(name, traced.config, of_user) for name in names))
         folds = _folds(data, info, traced.config, fold_column) if fold_column else ()
         if (
             methods
@@ -270,6 +273,8 @@ def _folds(data: str, info: DatasetInfo, config: TrainConfig, column: str) -> tu
     logger.info(f"clips by {column}: {', '.join(f'{name} {count}' for name, count in folds.clips.items())}")
     if folds.left_out:
         logger.info(f"clips without {column}, which are left out: {folds.left_out}")
+    for note in missing_value_notes(folds, column):
+        logger.warning(f"warning: {note}")
     return tuple(f"{column}={name}" for name in folds.clips)
 
 
@@ -323,12 +328,13 @@ def resolve_compute(compute: ComputeConfig | None, data: str, *, has_callback: b
     return compute if compute.cache_dir is None else replace(compute, cache_dir=absolute(compute.cache_dir))
 
 
-def warn_of_late_changes(config: TrainConfig, schedule: TrialConfig | None) -> None:
+def warn_of_late_changes(config: TrainConfig, schedule: TrialConfig | None, methods: Sequence[str] = ()) -> None:
     """Warn if the user changes a rule of the loss weights after they are estimated for the last time.
 
     What a search has written into a schedule needs no warning.
     """
     scheduled = () if schedule is None else schedule.settings.get("later", ())
+    config = max((with_own_settings(name, config) for name in methods), key=last_estimate, default=config)
     last = last_estimate(config)
     for change in late_changes(config):
         if str(change) not in scheduled:

@@ -6,8 +6,8 @@ from collections.abc import Iterable, Mapping, Sequence
 from gblend.api.settings.resolve import Resolved
 from gblend.config import TrainConfig
 from gblend.config.origins import Origin
-from gblend.config.settings import settings_to_repeat
-from gblend.methods.own_settings import split_settings
+from gblend.config.settings import setting_of, settings_to_repeat
+from gblend.methods.own_settings import own_settings, split_settings
 from gblend.methods.planning import ignored_by_solver
 from gblend.recipes import built_in_defaults
 from gblend.results.text_format import join_words
@@ -28,7 +28,10 @@ def warn_of_unused_settings(resolved: Resolved, plans: Sequence[Plan]) -> None:
     if ignored:
         logger.warning(f"note: {methods[0]} makes no gradient steps, so it does not use {join_words(ignored)}")
     chosen = [name for name in _chosen_names(resolved) if name not in ignored]
-    own = {method: split_settings(method)[1] for method in methods}
+    own = {
+        method: [name for name, value in own_settings(method).items() if value != setting_of(config, name)]
+        for method in methods
+    }
     unused = unused_settings([(method, config) for method in methods], facts)
     for name in chosen:
         # Runs that a method builds on do not get its own values of ``blend``, and may use the shared ones.
@@ -36,8 +39,8 @@ def warn_of_unused_settings(resolved: Resolved, plans: Sequence[Plan]) -> None:
         if not is_shared and all(name in own[method] or ignored_by_solver(method, [name]) for method in methods):
             unused[name] = "if every method has its own value"
     _warn(chosen, unused)
-    for method, settings in own.items():
-        if settings:
+    for method in methods:
+        if settings := split_settings(method)[1]:
             _warn(settings, unused_settings([(method, config)], facts), prefix=f"method {method}: ")
 
 

@@ -4,8 +4,8 @@ from dataclasses import replace
 
 import pytest
 
+from gblend.api.settings.method_choice import method_to_fit
 from gblend.api.settings.resolve import warn_of_late_changes
-from gblend.api.training import _default_method
 from gblend.recipes import RECIPES, small_cpu
 from gblend.search.trial_config import TrialConfig
 from gblend.storage.documents import write_json
@@ -15,7 +15,7 @@ pytestmark = pytest.mark.in_process
 
 
 def default_method(folder, config):
-    return _default_method(write_data(folder / "data"), str(folder), config, None)
+    return method_to_fit(write_data(folder / "data"), str(folder), config, None)
 
 
 @pytest.mark.parametrize("recipe", RECIPES)

@@ -119,7 +119,7 @@ def test_a_change_that_cannot_be_made_is_refused(later, message):
 
 
 def test_weights_that_are_decided_once_do_not_change_later():
-    with pytest.raises(ValueError, match=r"blend.scale is read by tracked, online only, not by equal"):
+    with pytest.raises(ValueError, match=r"blend.scale is read by tracked, probe-free, online only, not by equal"):
         check_methods(["equal"], MODALITIES, config_of("equal", "2 blend.scale heads"))
 
 

@@ -1,15 +1,17 @@
-"""``blend.track_since`` and ``blend.encoder_rates``."""
+"""``blend.track_since`` and ``blend.encoder_rates``, and their name ``probe-free``."""
 
 import numpy as np
 import pytest
 import torch
 
 import gblend as gb
+from gblend.config.settings import setting_of, to_flags
+from gblend.jobs.cli import main
 from gblend.networks.make_model import make_model
 from gblend.schedule import encoder_rate_factors
 from tests.support.interrupted_runs import assert_same_run, stop_repeatedly
 from tests.support.tiny import tiny_config, tiny_data
-from tests.support.trained_runs import estimates_of, history_of, parameters, train_run
+from tests.support.trained_runs import assert_same_parameters, estimates_of, history_of, parameters, train_run
 
 WEIGHTED = {"blend.encoder_rates": "weighted"}
 BOTH = {"blend.first_epochs": 1, "blend.next_epochs": 1, "blend.track_since": "start", **WEIGHTED}
@@ -43,11 +45,14 @@ def test_the_weights_of_all_tasks_count():
 
 
 @pytest.mark.slow
-def test_a_stopped_run_resumes_to_the_same_bits(tmp_path):
+def test_a_stopped_probe_free_run_resumes_to_the_bits_of_tracked_with_the_four_settings(tmp_path):
     config = tiny_config(epochs=3).with_settings({**BOTH, "optim.name": "adamw"})
     train_run(tmp_path / "whole", "tracked", config=config)
-    stop_repeatedly(lambda: train_run(tmp_path / "stopped", "tracked", config=config), others=False)
-    assert_same_run(tmp_path / "stopped", tmp_path / "whole")
+    plain = tiny_config(epochs=3).with_settings({"optim.name": "adamw"})
+    train_run(tmp_path / "named", "probe-free", config=plain)
+    stop_repeatedly(lambda: train_run(tmp_path / "stopped", "probe-free", config=plain), others=False)
+    assert_same_run(tmp_path / "stopped", tmp_path / "named")
+    assert_same_parameters(tmp_path / "stopped", tmp_path / "whole")
 
 
 @pytest.mark.slow
@@ -61,3 +66,43 @@ def test_the_fused_head_gains_where_one_modality_can_only_be_memorized(tmp_path)
     equal = gb.fit(data, config, method="equal", out=tmp_path / "equal")
     tracked = gb.fit(data, config.with_settings(BOTH), method="tracked", out=tmp_path / "tracked")
     assert tracked.scores["test"] > max(0.8, equal.scores["test"] + 0.1)
+
+
+SHORT = {"epochs": 5, "min_epoch_steps": 0}
+
+
+@pytest.fixture(scope="module")
+def vectors(tmp_path_factory):
+    labels = np.arange(120) % 2
+    features = dict(zip("ab", np.random.default_rng(0).normal(6 * np.eye(2)[labels], size=(2, 120, 2)), strict=True))
+    return gb.Dataset.from_arrays(features, labels, out=tmp_path_factory.mktemp("vectors")).path
+
+
+def four_settings(run):
+    assert run.scores["test"] > 0.9
+    return {name: setting_of(run.config, name) for name in BOTH}
+
+
+@pytest.mark.in_process
+def test_probe_free_changes_no_method_that_joins_its_comparison(vectors, tmp_path):
+    config = gb.recipes.features().with_settings(SHORT)
+    gb.compare(vectors, config, methods=["probe-free"], seeds=[0], out=tmp_path)
+    named, plain, _ = gb.compare(vectors, config, methods=["probe-free", "tracked"], seeds=[0], out=tmp_path).runs
+    assert four_settings(named) == BOTH
+    assert list(four_settings(plain).values()) == [4, 3, "super-epoch", "equal"]
+
+
+@pytest.mark.in_process
+@pytest.mark.parametrize(("name", "value"), list(zip(BOTH, [4, 2, "super-epoch", "equal"], strict=True)))
+def test_a_flag_overrides_a_setting_of_probe_free_and_the_run_repeats_it(vectors, tmp_path, capsys, name, value):
+    flags = ["--method", "probe-free", *to_flags(SHORT | {name: value})]
+    assert main(["train", "features", "--data", vectors, "--out", str(tmp_path / "run"), *flags]) == 0
+    assert "no effect" not in "".join(capsys.readouterr())
+    assert four_settings(gb.fit(vectors, tmp_path / "run", out=tmp_path / "again")) == BOTH | {name: value}
+    assert_same_parameters(tmp_path / "run", tmp_path / "again")
+
+
+def test_a_trial_spells_probe_free_out_and_may_change_its_settings():
+    drawn = {"blend.next_epochs": 2}
+    trial = gb.TrialConfig(method="probe-free", settings=drawn)
+    assert (trial.method, trial.settings) == ("tracked", BOTH | drawn)

@@ -223,3 +223,34 @@ def test_an_undecided_verdict_states_the_ends_of_its_interval(compare):
     pattern = r"\+0.005 ± (\S+)\)\. It loses at most (\S+), and gains at most (\S+)\. "
     width, loss, gain = map(float, re.search(pattern, first).groups())
     assert (loss, gain) == pytest.approx((width - 0.005, width + 0.005))
+
+
+@pytest.mark.parametrize(
+    ("others", "fits", "is_advised"),
+    [
+        ({"naive": 0.6}, {}, True),
+        ({"naive": 0.6, "online": 0.62}, {}, True),
+        ({"naive": 0.6, "online": 0.8}, {}, False),
+        ({"naive": 0.6, "probe-free": 0.6}, {}, False),
+        ({"naive": 0.6}, {"naive": 0.7}, False),
+        ({"naive": 0.8}, {}, False),
+        ({"naive": 0.95}, {}, False),
+    ],
+)
+def test_a_remedy_is_advised_only_if_it_is_untried_and_a_clear_loss_remains(compare, others, fits, is_advised):
+    comparison = compare(*SINGLES, *(run(*each) for each in others.items()), fits=fits)
+    assert ("gblend compare" in comparison.advice[-1]) == ("gblend compare" in str(comparison)) == is_advised
+    assert comparison.advice[2].startswith("Use ")
+    assert "fused_projection" not in str(comparison)
+
+
+def test_long_settings_stand_in_a_legend_and_widen_no_table(compare):
+    names = [
+        f"{name}(blend.refit_epochs=1,model.fused_hidden=7,optim.weight_decay=0.5)" for name in ("naive", "online")
+    ]
+    comparison = compare(*SINGLES, run(names[0], 0.8), run(names[1], 0.95), run("online(optim.learning_rate=0.5)", 0.9))
+    assert "fused_hidden" not in " ".join(comparison.advice)
+    text = comparison.to_text(columns=80)
+    assert max(map(len, text.splitlines())) <= 80
+    for name, mark in zip(names, re.findall(r"#\w{6}", " ".join(comparison.advice[:2])), strict=False):
+        assert f"{mark} is {name}" in text.replace("\n", "")
