@@ -10,7 +10,7 @@ BOUNDS_VENV = .venv-$@
 DURATIONS := test-results
 USER_EXTRAS := azure,backbones,demo,gcs,huggingface,lance,lightning,mlflow,onnx,s3,tensorboard,tune,wandb,webdataset
 
-.PHONY: install venv demo demo-ray test test-quick test-slow test-release test-deep compat previous-tests lower-bounds upper-bounds lint types docs clean
+.PHONY: install venv demo demo-ray demo-keypad test test-quick test-slow test-release test-deep compat previous-tests lower-bounds upper-bounds lint types docs clean
 
 # For users: what the README's commands need.
 install: $(USER_STAMP)
@@ -42,6 +42,19 @@ demo: install
 
 demo-ray: install
 	$(VENV)/bin/gblend demo --ray --out demo-out
+
+# Composed videos on which joint training hurts (docs/guides/keypad.md).
+KEYPAD := demo-out/keypad
+SEEDS := 0 1 2
+
+demo-keypad: install
+	$(VENV)/bin/python examples/keypad.py $(KEYPAD)/videos
+	$(VENV)/bin/gblend manifest folder --videos $(KEYPAD)/videos --out $(KEYPAD)/clips.parquet
+	$(VENV)/bin/gblend preprocess --manifest $(KEYPAD)/clips.parquet --videos $(KEYPAD)/videos --out $(KEYPAD)/data \
+		--modalities rgb logmel --rgb.fps 10 --rgb.short-side-px 36
+	$(VENV)/bin/gblend compare small-cpu --data $(KEYPAD)/data --out $(KEYPAD)/comparison \
+		--input.frames 2 --input.mel-frames 32 --input.mel-alignment clip --blend.refit-epochs 0 \
+		--model.fused-projection 0 --methods uni:rgb uni:logmel naive equal gblend-online probe-free --seeds $(SEEDS)
 
 # The type checker uses one core for a minute, so the tests begin beside it.
 test: venv
