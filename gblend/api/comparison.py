@@ -135,6 +135,7 @@ class Comparison(Tabular):
             runs, data=absolute(data) if data else "", split=split, views=windows, precision=precision, compute=compute
         )
         result = compare_runs(self._result.runs, data=absolute(data) if data else "")
+        advise = partial(self._advise, data=absolute(data)) if data else self._advise
         return Comparison(
             result,
             path=self.path,
