@@ -5,7 +5,6 @@ gblend auto clips.csv --videos videos --out my-model
 """
 
 import sys
-import textwrap
 from dataclasses import asdict
 from typing import Literal
 
@@ -63,6 +62,8 @@ def auto(
         compare: Also compare other methods, after the model and its score are there.
         images: Show frames and spectrograms in the report. Leave them out to share the report.
     """
+    from gblend.results.text_format import LOG_COLUMNS, wrapped  # Only here, because --help needs no PyTorch.
+
     made = gblend.auto(
         source,
         out=out,
@@ -84,7 +85,7 @@ def auto(
     for score in made.scores:
         echo("")
         for paragraph in str(score).splitlines():
-            echo(textwrap.fill(paragraph, terminal_columns() or 120, break_on_hyphens=False, break_long_words=False))
+            echo(wrapped(paragraph, terminal_columns() or LOG_COLUMNS))
     echo(f"\nReport, with its mistakes: {made.report}")
     echo(f"Predictions for every clip; correct labels there, and give it to `gblend auto`: {made.held_out}")
     echo(f"To use the model:\n  {as_typed_here(made.command)}")

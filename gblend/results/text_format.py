@@ -190,7 +190,9 @@ def wrap_name(text: str, columns: int) -> str:
 
 
 def wrapped(text: str, columns: int | None) -> str:
-    r"""Wrap lines at the width of the terminal. Words are never split. None: there is no terminal and no limit.
+    r"""Wrap lines at the width of the terminal. None: there is no terminal and no limit.
+
+    Words are never split, nor a command in backticks, which users copy.
 
     >>> print(wrapped("By validation accuracy,\nchoose equal weights.", 14))
     By validation
@@ -199,11 +201,14 @@ def wrapped(text: str, columns: int | None) -> str:
     weights.
     >>> wrapped("By validation accuracy", None)
     'By validation accuracy'
+    >>> wrapped("Run `gblend auto a.csv` first.", 8).splitlines()
+    ['Run', '`gblend auto a.csv`', 'first.']
     """
     if columns is None:
         return text
+    text = re.sub("`gblend [^`]*`", lambda command: command[0].replace(" ", "\0"), text)
     paragraphs = (
         textwrap.wrap(line, columns, break_long_words=False, break_on_hyphens=False) or [""]
         for line in text.splitlines()
     )
-    return "\n".join(line for paragraph in paragraphs for line in paragraph)
+    return "\n".join(line for paragraph in paragraphs for line in paragraph).replace("\0", " ")
