@@ -30,6 +30,7 @@ nav:
   - Tutorial on Ray: tutorial.md
   - Architecture: architecture.md
   - Guides:
+      - The paper's effect: guides/keypad.md
       - Spoken letters: guides/grid.md
       - Your own videos on GPUs: guides/own-videos.md
       - Kinetics: guides/kinetics.md
