@@ -163,7 +163,7 @@ def weights_figure(runs: Sequence[FinishedRun], *, size_px: tuple[int, int] = PA
                         edgecolor=PAPER,
                         linewidth=1.2,
                     )
-                    if weight >= 0.08 and epochs >= 0.1 * last_epoch:  # There is room for the number.
+                    if weight >= 0.08 and epochs > 0.1 * last_epoch:  # There is room for the number.
                         center = (period.epoch + epochs / 2, bottom + weight / 2)
                         drawn.axes.annotate(decimal(weight, 2), center, color=PAPER, ha="center", va="center")
                     bottom += weight

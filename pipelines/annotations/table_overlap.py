@@ -20,6 +20,7 @@ def rows_to_leave_out(keys: Any, splits: Any) -> np.ndarray | None:
 
     Test keeps a key before val, and both before train, unless train would lose most of its rows and they would not.
 
+    >>> import pyarrow as pa
     >>> rows_to_leave_out(pa.array([*"abcdde"]), pa.array(["train"] * 4 + ["test"] * 2)).nonzero()[0].tolist()
     [3]
     """

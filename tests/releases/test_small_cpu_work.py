@@ -96,3 +96,11 @@ def test_a_program_that_derives_its_settings_from_the_recipe_continues_and_adds_
     runner.run(gb.RunSpec(method="uni:logmel", seed=1), "added")
     counter = "encoders.logmel.stem.1.num_batches_tracked"
     assert parameters(Path("added"))[counter] == parameters(AUDIO_RUN)[counter] > 8
+
+
+@pytest.mark.release
+@pytest.mark.parametrize("former", [f"{STOPPED}/config.json --data data", f"{FLAGS} --schedule best.json"])
+def test_the_flag_adds_precise_batch_norm_to_a_former_run_or_schedule(former):
+    write_schedule("best.json", gb.TrialConfig(method="equal"), about={"recipe": "small-cpu"}, version=7)
+    train(f"{former} --precise-bn-iters 8")
+    assert gb.load_run("run").config.precise_bn_iters == 8
