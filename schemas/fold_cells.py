@@ -8,7 +8,7 @@ from gblend.schemas.tables import pc
 
 NO_FOLD = re.compile(r"\s*(|na|#?n/a|<na>|nan|null|none|\\N|[-?.])\s*", re.IGNORECASE)
 
-SPREADSHEET_ERROR = re.compile(r"\s*(#\S+ ?[!?]|#\w/\w|#[A-Z_]{2,}|#{3,}|Err:\d+)\s*")
+SPREADSHEET_ERROR = re.compile(r"\s*(#\S+ ?[!?]|#\w/\w( .*)?|#[^\W\da-z]{2,}|#Error|#{3,}|[^\W\d]+ ?:5\d\d)\s*")
 """Matches ``#REF!``, ``#NAME?`` and ``#N/A``, also in other languages, but not ``#1``."""
 
 FOLD_NAME = re.compile(r"(?i:(?<![a-z])k?fold(?!er))|Fold(?!er)")

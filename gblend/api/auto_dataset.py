@@ -25,15 +25,15 @@ from gblend.automl.dataset import (
     root_of_table,
 )
 from gblend.automl.settings import AutoSettings
+from gblend.automl.shared_videos import without_shared_videos
 from gblend.automl.upgrades import warn_without_digests
 from gblend.data.embedding_source import EmbeddingSource, read_embedding_sources
 from gblend.embedding.extractor import MOTION
 from gblend.embedding.presets import FPS, PresetEncoder, with_options
-from gblend.errors import InputError, shorten
+from gblend.errors import InputError
 from gblend.pipelines.annotations.files import are_media
 from gblend.pipelines.annotations.notes import LeftOutNote, SplitNote
 from gblend.pipelines.annotations.table import BadRowsError
-from gblend.pipelines.annotations.table_overlap import rows_to_leave_out
 from gblend.pipelines.annotations.table_splits import find_tables, names_divide
 from gblend.pipelines.build_manifest import ConflictingRowsError
 from gblend.pipelines.decoding.clip_types import SPARSE_LIMITS, DecodeLimits
@@ -106,12 +106,13 @@ def read_source(
 
     if file and _takes_named_splits(source, file):
         may_draw = not exists(absolute(file))  # A draw would replace the splits of earlier work for good.
+        earlier = earlier_manifest(absolute(file))
         # Tables that share nearly all their clips or videos cannot be kept apart.
         with suppress(ConflictingRowsError) if may_draw else nullcontext():
             named, command = read_table(test=0.0)
-            if (separated := _without_shared_videos(named.table)) is not None:
+            if (separated := without_shared_videos(named.table, earlier)) is not None:
                 named.table = separated
-            if separated is not None or not may_draw:
+            if not may_draw or (separated is not None and _can_validate(separated)):
                 return named, command
     return read_table(test=FRACTION)
 
@@ -125,22 +126,10 @@ def _takes_named_splits(source: Any, file: str) -> bool:
     return not has_drawn and names_divide(find_tables([*map(path_text, tables)]))
 
 
-def _without_shared_videos(clips: pa.Table) -> pa.Table | None:
-    """Leave clips out until no file is both trained on and held out, which training refuses. None if that fails."""
-    record = DrawnSplits.of(clips.schema)
-    sides = pc.if_else(pc.is_in(clips["split"], pa.array(["train", *record.splits])), "train", "test")
-    is_left_out = rows_to_leave_out(clips["uri"], sides)
-    if is_left_out is None:
-        return None
-    if not is_left_out.any():
-        return clips
-    files = pc.unique(clips["uri"].filter(is_left_out)).to_pylist()
-    side = "training" if sides.filter(is_left_out)[0].as_py() == "train" else "held-out"
-    warning = (
-        f"The tables {shorten(record.tables)} have clips of the same files: {shorten(files)}. So {is_left_out.sum()} "
-        f"of the {side} clips are left out."
-    )
-    return replace(record, warnings=(*record.warnings, warning)).attach(clips.filter(~is_left_out))
+def _can_validate(clips: pa.Table) -> bool:
+    """Whether there is a val split, or a group of train to hold out."""
+    training = clips.filter(pc.equal(clips["split"], "train"))
+    return "val" in pc.unique(clips["split"]).to_pylist() or len(pc.unique(training["group"])) > 1
 
 
 def list_clips(source: Any, media: MediaRoot, *, groups: str, out: str) -> Manifest:

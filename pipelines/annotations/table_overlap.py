@@ -9,7 +9,7 @@ from gblend.errors import shorten
 from gblend.pipelines.annotations.columns import make_clip_ids, pc, to_array, to_mask
 from gblend.pipelines.annotations.match_files import to_plain_paths, without_root
 from gblend.pipelines.annotations.notes import WarningNote
-from gblend.pipelines.annotations.table import Annotations
+from gblend.pipelines.annotations.table import Annotations, BadRows
 
 MIN_LEFT = 3
 """With fewer files, train cannot spare one for val."""
@@ -37,7 +37,7 @@ def rows_to_leave_out(keys: Any, splits: Any) -> np.ndarray | None:
     return None if is_shared[~in_train].all() else of_val | (is_shared & ~in_train)
 
 
-def without_repeated_clips(clips: Annotations) -> Annotations:
+def without_repeated_clips(clips: Annotations, *, bad_rows: BadRows) -> Annotations:
     """Leave out the rows that repeat a clip of another split, with a warning for each table that loses some."""
     table = clips.table
     paths = without_root(to_plain_paths(to_array(table["name"])), clips.root)
@@ -46,7 +46,17 @@ def without_repeated_clips(clips: Annotations) -> Annotations:
     is_left_out = rows_to_leave_out(keys, table["split"])
     if is_left_out is None or not is_left_out.any():
         return clips
+    is_repeated = to_mask(pc.is_in(keys, keys.filter(is_left_out)))
     sources = table["source"].to_numpy()
+    if bad_rows == "report":  # Existing manifests have kept the first row.
+        tables = shorten([clips.sources[at] for at in np.unique(sources[is_repeated])])
+        note = (
+            f"The tables {tables} have {is_left_out.sum()} clips in several splits. With --bad-rows report, the first "
+            "row of each counts, so list the test table first."
+        )
+        return replace(clips, notes=(*clips.notes, WarningNote(note)))
+    if _contradict(clips, keys, is_repeated):
+        return clips
     notes = []
     for source in np.unique(sources[is_left_out]):
         is_lost = is_left_out & (sources == source)
@@ -54,7 +64,8 @@ def without_repeated_clips(clips: Annotations) -> Annotations:
         name = clips.sources[source]
         others = shorten([clips.sources[at] for at in np.unique(sources[is_twin])])
         splits = " or ".join(pc.unique(table["split"].filter(is_twin)).to_pylist())
-        if is_lost[sources == source].all() and is_twin[np.isin(sources, sources[is_twin])].all():
+        is_copy = is_lost[sources == source].all() and is_twin[np.isin(sources, sources[is_twin])].all()
+        if is_copy and splits == "test":
             note = (
                 f"The table {others} is a copy of {name}. Its clips count only as {splits}, so their score is that "
                 f"of {name}, and not of a separate set."
@@ -67,3 +78,18 @@ def without_repeated_clips(clips: Annotations) -> Annotations:
         notes.append(WarningNote(note))
     duplicates = (*clips.duplicates, *spans.filter(is_left_out).to_pylist())
     return replace(clips, table=table.filter(~is_left_out), duplicates=duplicates, notes=(*clips.notes, *notes))
+
+
+def _contradict(clips: Annotations, keys: Any, is_repeated: np.ndarray) -> bool:
+    """Whether repeated rows differ in a label, or have columns of splits that differ by more than a copy of val."""
+    rows = clips.table.filter(is_repeated)
+    names = keys.filter(is_repeated).to_pylist()
+
+    def count_distinct(*columns: str) -> int:
+        return len({*zip(names, *(map(str, rows[column].to_pylist()) for column in columns), strict=True)})
+
+    return (
+        count_distinct(*(task.column for task in clips.tasks)) > count_distinct()
+        or count_distinct("source", "split") > count_distinct("source")
+        or (not clips.named_splits and "train" in rows["split"].to_pylist())
+    )

@@ -52,13 +52,15 @@ def splits_of_tables(paths: Sequence[str]) -> list[str]:
     (['train', 'test'], ['train', 'val', 'test'])
     """
     roles = roles_of_tables(paths)
+    # Beside a plain training table, ``train_val`` may be its held-out part.
+    roles = [("" if "train" in roles else "train") if role == "trainval" else role for role in roles]
     meanings = {"eval": "val" if "test" in roles else "test"}
     meanings["dev"] = "val" if "train" in roles else "train" if {"val", "eval", "test"} & {*roles} else ""
     return [meanings.get(role, role) for role in roles]
 
 
 def roles_of_tables(paths: Sequence[str]) -> list[str]:
-    """Return `splits_of_tables`, with ``dev`` and ``eval`` for the names whose meaning depends on the other tables."""
+    """Return `splits_of_tables`, with ``trainval``, ``dev`` and ``eval`` where the other tables decide."""
     tables = [PurePosixPath(path) for path in paths]
     folders = {table.parent.name for table in tables}
     of_folder = splits_of_folders(folders) if len(folders) > 1 else {}
@@ -81,8 +83,10 @@ def _words(name: str) -> set[str]:
 
 def _role(words: set[str]) -> str:
     splits = {canonical_split(word) for word in words - EVALUATION} & {*SPLITS}
-    if "trainval" in words or splits == {"train", "val"}:
-        return "train"
+    if words & DEVELOPMENT_WORDS:
+        return "dev"
+    if "trainval" in words or splits == {"train", "val"} or (splits == {"train"} and words & EVALUATION):
+        return "trainval"
     if splits:
         return splits.pop() if len(splits) == 1 else ""
-    return "dev" if words & DEVELOPMENT_WORDS else "eval" if words & EVALUATION else ""
+    return "eval" if words & EVALUATION else ""

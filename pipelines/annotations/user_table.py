@@ -46,7 +46,7 @@ from gblend.pipelines.annotations.table_files import (
     without_steps,
 )
 from gblend.pipelines.annotations.table_spans import check_units, read_spans
-from gblend.pipelines.annotations.table_splits import find_tables, splits_of_tables
+from gblend.pipelines.annotations.table_splits import find_tables, roles_of_tables, splits_of_tables
 from gblend.pipelines.annotations.text_files import (
     BadRow,
     Text,
@@ -121,6 +121,9 @@ def _read_each(paths: Sequence[str], **options: Any) -> list[Cells]:
 def _with_named_splits(tables: Sequence[Cells], paths: Sequence[str]) -> tuple[list[Cells], dict[str, str]]:
     """Add the column ``split`` to the tables that lack it, and return their splits by path."""
     splits = splits_of_tables(paths)
+    if not all(columns.lacks_split for _, columns, _ in tables):  # A column may give the training clips.
+        roles = zip(splits, roles_of_tables(paths), strict=True)
+        splits = ["" if split == "train" != role else split for split, role in roles]
     completed = list[Cells]()
     named = dict[str, str]()
     for (cells, columns, bad), path, split in zip(tables, paths, splits, strict=True):

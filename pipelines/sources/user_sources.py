@@ -67,8 +67,8 @@ def _csv(
     clips = from_csv(annotations, default_task=task, bad_rows=flags.bad_rows, videos=flags.videos, needs_split=not test)
     drawn = {"val": val, "test": test} if clips.table["split"].null_count else None
     clips = _with_earlier_test_split(clips, flags)
-    if clips.named_splits and flags.bad_rows == "refuse":  # Otherwise, the later row is reported as a bad one.
-        clips = without_repeated_clips(clips)
+    if len(clips.sources) > 1 and not drawn:
+        clips = without_repeated_clips(clips, bad_rows=flags.bad_rows)
     tables = distinct_tables(clips.sources) if pc.count_distinct(clips.table["split"]).as_py() > 1 else []
     if drawn:
         clips = replace(clips, notes=(*clips.notes, *mixed_table_notes(clips, flags.media)))

@@ -10,6 +10,7 @@ import pytest
 import gblend as gb
 from gblend.api.auto_dataset import list_clips, read_source
 from gblend.jobs.cli import main
+from gblend.pipelines.manifest import DrawnSplits
 from gblend.pipelines.media.root import MediaRoot
 from tests.support.cases import seeds
 
@@ -150,6 +151,9 @@ def test_an_overlap_moves_no_clip_of_the_test_table_into_train(seed):
     ("names", "given", "is_warned"),
     [
         (("seen.csv", "unseen.csv"), None, True),
+        (("2023.csv", "2024.csv"), None, True),
+        (("fold1/clips.csv", "fold2/clips.csv"), None, True),
+        (("part-1999.csv", "part-2000.csv"), None, False),
         (("a/clips.csv", "b/clips.csv"), None, True),
         (("hub/train.parquet", "hub/private.parquet"), "hub", True),
         (("clips.csv", "clips_2.csv", "clips_10.csv"), None, False),
@@ -167,3 +171,69 @@ def test_the_advised_command_keeps_named_splits():
     (warning,) = gb.Manifest.from_table(tables, videos="media", test=0.1).report.warnings
     assert main(shlex.split(warning.split("`")[1])[1:]) == 0
     assert splits_by_table(gb.Manifest.load("named-splits.parquet", videos="media"))["my test.csv"] == {"test"}
+
+
+def test_the_advised_model_trains_on_all_parts_of_the_largest_table():
+    tables = write_tables("another.csv", "clips-1.csv", "clips-2.csv")
+    (warning,) = gb.Manifest.from_table(tables, videos="media", test=0.1).report.warnings
+    assert "gblend auto 'clips*.csv'" in warning
+    assert "--data another.csv" in warning
+
+
+def write_copy_of_val(*, by_table=lambda name: {}, **test_cells):
+    names = [*write_tables("train.csv", "val.csv"), "test.csv"]
+    pd.read_csv("val.csv").assign(origin="test.csv", **test_cells).to_csv("test.csv", index=False)
+    for name in names:
+        pd.read_csv(name).assign(**by_table(name)).to_csv(name, index=False)
+    return names
+
+
+def own_ids(name):
+    return {"clip_id": [f"{name}{at}" for at in range(10)]}
+
+
+@pytest.mark.parametrize("by_table", [own_ids, lambda name: {"split": name.removesuffix(".csv")}])
+def test_a_copy_of_val_is_only_test_also_with_its_own_ids_or_a_column_of_splits(by_table):
+    tables = write_copy_of_val(by_table=by_table)
+    for _ in range(2):
+        splits = splits_by_table(list_clips(tables, MediaRoot(url="media"), groups="", out="."))
+        assert (splits["test.csv"], "val.csv" in splits) == ({"test"}, False)
+
+
+@pytest.mark.parametrize("is_existing", [False, True])
+def test_val_stays_beside_a_copy_without_labels_and_in_an_existing_directory(is_existing):
+    tables = write_copy_of_val(by_table=own_ids, **({} if is_existing else {"label": None}))
+    if is_existing:
+        gb.Manifest.from_table(tables, videos="media", out="clips.parquet")
+    manifest = list_clips(tables, MediaRoot(url="media"), groups="", out=".")
+    assert splits_by_table(manifest)["val.csv"] == {"val"}
+    assert len(DrawnSplits.of(manifest.table.schema).warnings) == is_existing
+
+
+@pytest.mark.parametrize("label", ["x", None])
+def test_placeholders_in_a_copy_replace_no_label(label):
+    with pytest.raises(gb.InputError, match="label"):
+        gb.Manifest.from_table(write_copy_of_val(label=label), videos="media")
+
+
+def test_an_overlap_among_reported_bad_rows_has_a_warning():
+    manifest = gb.Manifest.from_table(write_copy_of_val(), videos="media", bad_rows="report")
+    assert "val.csv, test.csv have 10 clips in several splits" in manifest.report.warnings[0]
+
+
+@pytest.mark.parametrize(
+    ("first", "cells", "second"),
+    [
+        ("train.csv", {}, "train_eval.csv"),
+        ("train.csv", {}, "train_val.csv"),
+        ("all.csv", {"split": "train"}, "dev.csv"),
+    ],
+)
+def test_an_unclear_name_beside_training_clips_is_not_train(first, cells, second):
+    with pytest.raises(gb.InputError, match=f"{second} has no column 'split'"):
+        gb.Manifest.from_table([*write_tables(first, **cells), *write_tables(second, "test.csv")], videos="media")
+
+
+def test_auto_draws_if_the_training_table_is_one_group():
+    tables = [*write_tables("dev.csv", group="one"), *write_tables("eval.csv", group=[*"abcdefghij"])]
+    assert "mix the tables" in list_clips(tables, MediaRoot(url="media"), groups="", out=".").report.warnings[0]
