@@ -18,7 +18,7 @@ QUICK_SAVE_S = 1.0
 def least_work_s(checkpoint_every: int, saves_s: Sequence[float]) -> float:
     """Return how long a run trains before it takes an occasion, given the durations of earlier saves in this stage.
 
-    The median of the last three counts, so that one outage of a store does not suspend saving for hours.
+    The median of the last three counts, so that an outage of a store counts only if it meets the first save.
 
     >>> [least_work_s(Auto(200), saves_s) for saves_s in ([], [0.5], [10.0], [10.0, 300.0])], least_work_s(200, [10.0])
     ([0.0, 0.0, 190.0, 190.0], 0.0)
