@@ -1,5 +1,6 @@
 """Notes on what limits the scores of a cross-validation. They are the same for all folds, so a report has each once."""
 
+import shlex
 from collections.abc import Mapping, Sequence
 
 import numpy as np
@@ -12,11 +13,12 @@ from gblend.errors import shorten
 from gblend.schemas import DatasetInfo, Task
 from gblend.schemas.fold_cells import NO_FOLD, SPREADSHEET_ERROR
 from gblend.schemas.tables import own_columns, pc
+from gblend.storage.urls import without_signatures
 
 MIN_FOLDS = 3
 
 
-def fold_notes(data: str, info: DatasetInfo, fold: str) -> list[str]:
+def fold_notes(data: str, info: DatasetInfo, fold: str, *, recipe: str) -> list[str]:
     """Describe the doubts about the column of a fold ("COLUMN=VALUE"). Without a fold, there are none."""
     if not fold:
         return []
@@ -32,9 +34,11 @@ def fold_notes(data: str, info: DatasetInfo, fold: str) -> list[str]:
     clips = read_annotations(data, info)
     is_drawn = DRAWN_FOLDS.fullmatch(column) and column not in clips.column_names
     if is_drawn and info.split_tables:
+        recipe = recipe or ("small-cpu" if info.features.modalities else "features")
+        command = shlex.join(["gblend", "compare", recipe, "--data", without_signatures(data), "--out", "named-splits"])
         notes.append(
             f"The drawn folds mix the tables {shorten(info.split_tables)}, so models train on clips of each. To keep "
-            "their splits, repeat the command without --folds, and with a new --out."
+            f"their splits, leave --folds out, as in `{command}`."
         )
     if is_drawn and _lacks_groups(clips):
         names = _possible_groups(own_columns(clips, info.tasks))

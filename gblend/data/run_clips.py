@@ -136,7 +136,7 @@ def _choose_clips(
     columns = dict(RunDatasetInfo.of(standardised, modalities).columns)
     notes = [*run_notes(opened, tasks, class_counts, empty=empty, by_split=not config.fold)]
     notes += info.split_warnings
-    notes += fold_notes(reader.files.data, info, config.fold)
+    notes += fold_notes(reader.files.data, info, config.fold, recipe=config.base_recipe)
     notes += wrong_color_notes(reader.files.data, info, modalities)
     if trains_on_heldout:
         notes.append(

@@ -4,7 +4,7 @@ from dataclasses import dataclass
 from typing import Any
 
 from gblend.process.durations import bytes_text, duration_text
-from gblend.results.text_format import aligned
+from gblend.results.text_format import aligned_within
 from gblend.storage.documents import to_json
 
 
@@ -85,7 +85,7 @@ class TrainingEstimate:
             return "Every run is finished, so nothing would be trained."
         rows = [method.cells() for method in self.methods]
         titles = [title for title in rows[0] if any(row[title] for row in rows)]
-        table = aligned(titles, [[row[title] for title in titles] for row in rows])
+        table = aligned_within(titles, [[row[title] for title in titles] for row in rows], None)
         time = f"{'at most ' if self.is_upper_bound else ''}{duration_text(self.seconds)}"
         hardware = f"{self.workers} worker{'s' if self.workers > 1 else ''}"
         if self.gpus:

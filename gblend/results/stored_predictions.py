@@ -132,7 +132,8 @@ class StoredPredictions:
         info = _as_trained(run, data, info)
         by_class = {key: task for key, task in tasks_by_key(info.tasks).items() if metrics.get(key) != ACCURACY}
         # Runs of earlier releases have not stored all `fold_notes`.
-        return [*fold_notes(data, info, run.result.fold), *rare_class_notes([*filter(None, folds)], by_class)]
+        notes = fold_notes(data, info, run.result.fold, recipe=run.config.get("base_recipe", ""))
+        return [*notes, *rare_class_notes([*filter(None, folds)], by_class)]
 
     def _outputs(self, run: FinishedRun, scoring: Scoring) -> tuple[dict[str, HeadOutputs], Sequence[str]]:
         """Return the outputs by task key, and the ids of their clips, which only evaluations store."""

@@ -49,3 +49,5 @@ def test_a_copy_of_val_is_the_test_split_and_only_drawn_folds_mix_it(clips):
     assert (result.scores[0].source, result.scores[0].clips) == ("test", 20)
     folds = gb.compare(result.dataset, "features", methods=["linear"], folds=3, out="folds")
     assert "folds mix the tables test.csv, train.csv, val.csv" in folds.to_text()
+    (note,) = [note for note in folds.to_json()["notes"] if "folds mix" in note]
+    assert main([*shlex.split(note.split("`")[1])[1:], "--methods", "linear", "--seeds", "0"]) == 0
