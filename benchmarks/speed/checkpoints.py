@@ -123,7 +123,7 @@ def measure_run(folder: Path) -> list[Row]:
         real_s = time.monotonic() - started_s
     saves_s = phases.seconds["probes", "saving a checkpoint"]
     pairs = {
-        f"{len(saves_s)} saves during probes, over the probes": (
+        f"saves in probes ({len(saves_s)}), over the probes": (
             sum(saves_s),
             sum(phases.seconds["probes",]),
             "s",
