@@ -10,7 +10,7 @@ from dataclasses import dataclass
 from typing import Any, Literal, LiteralString
 
 from gblend.config.roles import Role, names_with
-from gblend.config.train_config import Auto, TrainConfig
+from gblend.config.train_config import TrainConfig
 from gblend.errors import InputError
 from gblend.schemas.checks import require, require_choices, require_one_of
 
@@ -62,10 +62,10 @@ class ComputeConfig:
     restarts: int = 2
     """How often a run continues on new workers from the same save, after a worker or node was lost.
     The count starts again with every new save, so a run that makes progress survives any number of losses."""
-    checkpoint_every: int = Auto(200)
+    checkpoint_every: int | None = None
     """Save a run after this many optimizer steps, including steps of probes and of the refitted head.
     A run is also saved after every epoch. With 0, it is saved only then.
-    Unless you give a number, saves of over a second become rarer, so that they take about a twentieth of the time."""
+    None: every 200 steps, but saves of over a second become rarer, so that they take about a twentieth of the time."""
     compile: Literal["none", "inductor"] = "none"
     """``inductor`` compiles the encoders with `torch.compile` for training. The first step then takes minutes."""
     memory_format: Literal["channels-last", "contiguous"] = "channels-last"
@@ -100,7 +100,7 @@ class ComputeConfig:
         require(has_limit, "memory_gib", "at least 0", self.memory_gib)
         require(0.0 < self.cpus_per_worker < math.inf, "cpus_per_worker", "positive", self.cpus_per_worker)
         for name in ("loader_processes", "restarts", "checkpoint_every"):
-            require(getattr(self, name) >= 0, name, "at least 0", getattr(self, name))
+            require((getattr(self, name) or 0) >= 0, name, "at least 0", getattr(self, name))
         require_choices(self, "")
         for name in self.keep:
             require_one_of("keep", name, GPU_RESOURCES + GPU_SETTINGS)

@@ -29,7 +29,7 @@ from gblend.storage.paths import path_text
 
 
 class Auto(int):
-    """A default number that adapts: a batch size to the dataset, and the interval of checkpoints to their duration.
+    """A recipe's default number, which `gblend.recipes.for_dataset` adapts to the dataset.
 
     Anywhere else it is a plain number. A setting or a flag replaces it by an ``int``, even by one of the same value.
     """

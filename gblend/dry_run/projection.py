@@ -31,7 +31,7 @@ class Projection:
     config: TrainConfig
     data: ClipCounts
     sample: ClipCounts
-    checkpoint_every: int
+    checkpoint_every: int | None
 
     def run_s(self) -> float:
         """Return the time of the real run, without `warm_up_s` and `saves`."""
@@ -47,7 +47,7 @@ class Projection:
         """Return the checkpoints of the real run, in order."""
         if self.method.is_ensemble:
             return []
-        counter = SaveCounter(tried=self.tried_saves, every_steps=self.checkpoint_every)
+        counter = SaveCounter(tried=self.tried_saves, checkpoint_every=self.checkpoint_every)
         blend = self.config.blend
         groups = 0 if blend.probes == "spread" else len(self.timer.steady.get("probes", ()))
         probe_epochs_left = self.method.probe_epochs(self.config)  # Stale probes serve two super-epochs.

@@ -5,7 +5,7 @@ from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field
 from statistics import median
 
-from gblend.runs.save_rule import least_work_s
+from gblend.runs.save_rule import least_work_s, steps_between_occasions
 from gblend.schemas.steps import StepStage
 
 KEPT_CHECKPOINTS = 2
@@ -28,7 +28,7 @@ class SaveCounter:
     """Follows a run through its stages, as its `gblend.runs.saver.RunSaver` would."""
 
     tried: Mapping[SaveKind, Sequence[Save]]
-    every_steps: int
+    checkpoint_every: int | None
     saves: list[Save] = field(default_factory=list)
     work_s: float = 0.0
     """The time since the last save."""
@@ -38,8 +38,9 @@ class SaveCounter:
     def train_epoch(self, stage: StepStage, *, steps: int, seconds: float) -> None:
         """Count the saves between the steps of an epoch."""
         self._has_stepped |= stage == "epochs"
-        occasions = steps // self.every_steps if self.every_steps else 0
-        interval_s = seconds * self.every_steps / steps
+        every_steps = steps_between_occasions(self.checkpoint_every)
+        occasions = steps // every_steps if every_steps else 0
+        interval_s = seconds * every_steps / steps
         for _ in range(occasions):
             self.work_s += interval_s
             self.save_if_worthwhile(stage)
@@ -47,7 +48,7 @@ class SaveCounter:
 
     def save_if_worthwhile(self, stage: StepStage) -> None:
         """Count an optional save."""
-        if self.work_s >= least_work_s(self.every_steps, self._saves_s[stage]):
+        if self.work_s >= least_work_s(self.checkpoint_every, self._saves_s[stage]):
             self.save(stage)
 
     def save(self, stage: StepStage) -> None:

@@ -16,7 +16,6 @@ from gblend.config.settings import (
     with_defaults,
     with_settings,
 )
-from gblend.config.train_config import Auto
 from gblend.config.versions import BASE_RECIPE, RIVALS, VERSION_KEY, former_rules, version_of
 from gblend.data.clip_index import resolve_modalities
 from gblend.data.split import open_split, strata
@@ -259,6 +258,4 @@ def compute_flags(compute: ComputeConfig) -> list[str]:
     """
     values = {name: value for name, value in asdict(compute).items() if name != "keep"}
     kept = {name: values[name] for name in compute.keep if name in values}
-    if not isinstance(compute.checkpoint_every, Auto):
-        kept["checkpoint_every"] = compute.checkpoint_every
     return to_flags(changed_settings(asdict(ComputeConfig()), values) | kept)

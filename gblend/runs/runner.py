@@ -228,7 +228,7 @@ class Runner:
             if self.config.precision == "bf16" and (warning := slow_bf16_warning(self.device)):
                 logger.warning(warning)
         parts = TrainerParts(
-            saver=RunSaver(checkpoints=saved, every_steps=self.compute.checkpoint_every, title=title),
+            saver=RunSaver(checkpoints=saved, checkpoint_every=self.compute.checkpoint_every, title=title),
             divergence=DivergenceCheck(after_overflow=partial(keep_last_finite, saved, run.directory, title=title)),
             recorder=recorder,
             submit_probes=self.elsewhere,

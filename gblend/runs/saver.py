@@ -5,14 +5,13 @@ import time
 from collections import defaultdict
 from dataclasses import dataclass, field
 
-from gblend.config.train_config import Auto
 from gblend.networks import distributed
 from gblend.process.durations import duration_text
 from gblend.process.phases import phase
 from gblend.process.termination import RunStoppedError, is_stop_requested
 from gblend.runs.checkpoints import CheckpointManager
 from gblend.runs.run_state import RunState
-from gblend.runs.save_rule import least_work_s
+from gblend.runs.save_rule import least_work_s, steps_between_occasions
 from gblend.schemas.steps import StepStage
 
 logger = logging.getLogger(__name__)
@@ -34,8 +33,8 @@ class RunSaver:
 
     checkpoints: CheckpointManager | None = None
     """None if the run is not saved."""
-    every_steps: int = 0
-    """Steps between two occasions to save (`gblend.runs.save_rule`); with 0, only the ends of epochs are occasions."""
+    checkpoint_every: int | None = 0
+    """As in `gblend.ComputeConfig`."""
     title: str = "the run"
     unsaved_steps: int = 0
     saves_s: dict[StepStage, list[float]] = field(default_factory=lambda: defaultdict(list))
@@ -48,6 +47,11 @@ class RunSaver:
     _logged_loss_s: float = 0.0
     _has_warned: bool = False
 
+    @property
+    def every_steps(self) -> int:
+        """Steps between two occasions to save (`gblend.runs.save_rule`)."""
+        return steps_between_occasions(self.checkpoint_every)
+
     def count_step(self) -> bool:
         """Count a step, and return whether it is an occasion to save."""
         self.unsaved_steps += 1
@@ -58,7 +62,7 @@ class RunSaver:
         """Take an occasion to save if the work since the last save outweighs another one, or if the run must stop."""
         work_s = time.perf_counter() - self._saved_at_s
         saves_s = self.saves_s[run.step_stage]
-        least_s = least_work_s(self.every_steps, saves_s)
+        least_s = least_work_s(self.checkpoint_every, saves_s)
         # The times of worker 0 decide, because it writes nearly all bytes.
         may_skip = (distributed.rank() > 0 or work_s < least_s) and not is_stop_requested()
         if self.checkpoints is None or not distributed.all_true(may_skip, device=self.checkpoints.device):
@@ -83,7 +87,7 @@ class RunSaver:
             self.checkpoints.write(run.state_dict(), at=str(run.status))
         ended_s = time.perf_counter()
         self.saves_s[run.step_stage].append(ended_s - began_s)
-        if has_trained and not isinstance(self.every_steps, Auto) and distributed.rank() == 0:
+        if has_trained and self.checkpoint_every is not None and distributed.rank() == 0:
             self._warn_if_costly(work_s=began_s - self._saved_at_s, save_s=ended_s - began_s)
         self._saved_at_s = ended_s
         if self._vote_on_stop():

@@ -124,7 +124,7 @@ class FrameSampler:
         self._interval_s = 1.0 / float(stream.average_rate or stream.guessed_rate or 25)
         self._size: tuple[int, int] | None = None
         self._counts_only = counts_only
-        self._counted_format: tuple[float, ...] | None = None  # That of the frames that are only counted.
+        self._counted_format: tuple[int, int, float, int] | None = None  # Of the frames that are only counted.
         self._pairs = None
         if pairs is not None:
             left_s = float(stream.duration * stream.time_base) - start_s if stream.duration else 0.0
@@ -224,7 +224,7 @@ class FrameSampler:
         check_size(frame.width, frame.height, self._limits)
         return frame
 
-    def _format(self) -> tuple[float, ...]:
+    def _format(self) -> tuple[int, int, float, int]:
         """Return the properties of the frame on screen that notes and limits depend on."""
         frame = self._decoded()
         return frame.width, frame.height, self._pixel_aspect, frame.color_trc

@@ -49,7 +49,7 @@ def test_counted_frames_give_the_same_clip(seed, tmp_path):
     assert_same_as_with_frames(path, clips or [WHOLE], fps=rng.choice([2.0, 10.0, 15.0, 30.0]))
 
 
-@pytest.mark.release
+@pytest.mark.slow
 @pytest.mark.parametrize(
     "path", [path for path in FIXTURES if path.parent.name != "broken"], ids=lambda path: path.name
 )

@@ -9,7 +9,6 @@ import pytest
 import torch
 
 import gblend as gb
-from gblend.config.train_config import Auto
 from gblend.data.batches import batch_sizes, training_loader
 from gblend.data.shared_loader import LoaderSettings, SharedLoader
 from gblend.dry_run.sample import count_clips, sample_data
@@ -51,14 +50,15 @@ def test_the_projection_counts_the_work_of_the_real_run(seed, tmp_path, clock):
 
 @pytest.mark.slow
 @pytest.mark.parametrize("seed", seeds(4))
-def test_it_counts_slow_saves_by_the_rule_of_the_trainer(seed, tmp_path, clock):
+def test_it_counts_slow_saves_by_the_rule_of_the_trainer(seed, tmp_path, clock, monkeypatch):
     rng = random.Random(seed)
     model_s = rng.choice([0.1, 17, 53, 1001])
     clock.save_s = lambda state: model_s * sum(name.endswith(".parameters") for name in state)
     settings = {"epochs": 4, "min_epoch_steps": 0, "batch_size": 32, "model.tensor_width": 128}
     settings |= {"blend.first_epochs": 2, "blend.next_epochs": 2, "blend.refit_epochs": rng.randint(0, 1)}
     config = gb.recipes.features().with_settings(settings)
-    every = [Auto(4), Auto(7), 7, 0][seed % 4]  # The default interval, in proportion to these epochs.
+    every = [None, None, 7, 0][seed % 4]
+    monkeypatch.setattr("gblend.runs.save_rule.DEFAULT_STEPS", [4, 7][seed % 2])  # In proportion to these epochs.
     options = {
         "method": "online",
         "out": tmp_path / "run",

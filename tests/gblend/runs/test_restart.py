@@ -309,6 +309,6 @@ def test_checkpoints_beside_a_result_are_deleted_when_the_run_is_read_back(stopp
 
 
 def test_checkpoint_every_has_a_default_and_must_not_be_negative():
-    assert ComputeConfig().checkpoint_every == 200
+    assert ComputeConfig().checkpoint_every is None
     with pytest.raises(ValueError, match="checkpoint_every must be at least 0, got -1"):
         ComputeConfig(checkpoint_every=-1)

@@ -3,7 +3,6 @@
 import gc
 import multiprocessing
 import os
-import pickle
 import signal
 import weakref
 
@@ -66,8 +65,8 @@ def test_only_slow_saves_at_the_default_interval_become_rarer(
     assert (line or "") in printed
 
 
-def test_an_explicit_default_reaches_workers_and_printed_commands():
-    computes = pickle.loads(pickle.dumps([gb.ComputeConfig(), gb.ComputeConfig(checkpoint_every=200)]))
+def test_an_explicit_default_reaches_printed_commands():
+    computes = [gb.ComputeConfig(), gb.ComputeConfig(checkpoint_every=200)]
     assert [*map(compute_flags, computes)] == [[], ["--checkpoint-every", "200"]]
 
 
