@@ -79,6 +79,9 @@ def assert_mean_of_tasks(score: dict, tasks: Sequence[Task]) -> None:
     assert score["count"] == sum(len(truth) for _, truth in tasks)
     if not score["count"]:
         return
+    if not all(len(truth) for _, truth in tasks):  # No trained head predicts one of the tasks.
+        assert (score["loss_nats"], score["metrics"]["mean"]) == (None, None)
+        return
     assert score["loss_nats"] == pytest.approx(sum(map(loss_of, tasks)), rel=1e-3, abs=TOLERANCE)
 
     def mean(favor: float) -> float:

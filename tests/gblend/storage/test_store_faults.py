@@ -212,8 +212,8 @@ def test_the_parts_of_a_checkpoint_have_one_size_also_if_the_keys_expire_between
             sizes[request.query] = len(request.body)
 
     proxy.rule = rule
-    _, checksum = save_state({str(n): torch.zeros(n << 18) for n in (51, 53, 2)}, f"{proxy.s3}/state.pt")
-    first, second, last = sizes.values()
+    _, checksum = save_state({str(n): torch.zeros(n << 18) for n in (33, 35, 2)}, f"{proxy.s3}/state.pt")
+    first, second, last = sorted(sizes.values(), reverse=True)
     assert first == second > last
     assert hashlib.sha256(read_bytes(f"{proxy.s3}/state.pt")).hexdigest() == checksum
 

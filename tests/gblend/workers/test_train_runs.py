@@ -24,7 +24,7 @@ from gblend.runs.runner import Runner
 from gblend.workers.restarts import TaskError
 from gblend.workers.train_runs import RunsReport, raise_failures, train_here, train_on_cluster
 from gblend.workers.worker import TrainRun
-from tests.support.interrupted_runs import assert_same_run
+from tests.support.interrupted_runs import assert_same_run, killing
 from tests.support.paths import ROOT
 from tests.support.synthetic import result
 from tests.support.tiny_search import CONFIG, write_data
@@ -101,9 +101,9 @@ def test_killed_workers_cost_no_bit(data, alone, tmp_path, lines):
         for process in multiprocessing.active_children():  # One of them may wait for the runs of the other.
             os.kill(process.pid, signal.SIGKILL)
 
-    killing = once_saved(tmp_path, kill)
+    killer = once_saved(tmp_path, kill)
     train_here([plan_runs(data, tmp_path)], TWO, report=lambda *_: None)
-    killing.join(1.0)
+    killer.join(1.0)
     assert any("its process was killed" in line and "it continues on a new worker" in line for line in lines), lines
     assert_same_runs(tmp_path, alone)
 
@@ -159,16 +159,9 @@ def test_what_the_machine_has_no_room_for_is_refused(data, tmp_path):
 @pytest.mark.slow
 def test_runs_of_one_worker_give_the_same_bits_on_a_cluster_after_a_kill(data, alone, tmp_path, ray_session, lines):
     compute = ComputeConfig(restarts=1, checkpoint_every=1)
-    killed = []
-
-    def kill() -> None:
-        worker = next(process for process in descendants(os.getpid()) if process.command.startswith("ray::WorkerActor"))
-        os.kill(worker.pid, signal.SIGKILL)
-        killed.append(worker.pid)
-
-    killing = once_saved(tmp_path, kill)
-    train_on_cluster([plan_runs(data, tmp_path, compute)], compute, storage=str(tmp_path))
-    killing.join(1.0)
+    # Ray changes the title of an actor's process with every call, so one look may not find it.
+    with killing("ray::WorkerActor", when=lambda: any(tmp_path.glob("*/state/*/whole.json"))) as killed:
+        train_on_cluster([plan_runs(data, tmp_path, compute)], compute, storage=str(tmp_path))
     assert killed
     assert any("its process was lost" in line and "it continues on a new worker" in line for line in lines), lines
     assert_same_runs(tmp_path, alone)
