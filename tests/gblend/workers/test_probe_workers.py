@@ -111,7 +111,7 @@ def test_run_gives_the_same_bits_after_its_worker_is_killed_during_probes(ray_se
     directory = tmp_path / "run"
     compute = replace(COMPUTE, workers=1)
     plan = make_plan(data, CONFIG, ["online"], [0], compute=compute, directory_of=lambda run: str(directory))
-    with killing("ray::WorkerActor", when=lambda: any(directory.glob("state/*/whole.json"))) as killed:
+    with killing("ray::online seed 0", when=lambda: any(directory.glob("state/*/whole.json"))) as killed:
         train_on_cluster([plan], compute, storage=str(tmp_path / "ray"))
     assert len(killed) == 1
     assert_same_files(directory, tmp_path / "alone", but=("config.json",))

@@ -159,8 +159,8 @@ def test_what_the_machine_has_no_room_for_is_refused(data, tmp_path):
 @pytest.mark.slow
 def test_runs_of_one_worker_give_the_same_bits_on_a_cluster_after_a_kill(data, alone, tmp_path, ray_session, lines):
     compute = ComputeConfig(restarts=1, checkpoint_every=1)
-    # Ray changes the title of an actor's process with every call, so one look may not find it.
-    with killing("ray::WorkerActor", when=lambda: any(tmp_path.glob("*/state/*/whole.json"))) as killed:
+    # Ray names the process of a busy actor after its task.
+    with killing("ray::online seed 0", when=lambda: any(tmp_path.glob("online-s0/state/*/whole.json"))) as killed:
         train_on_cluster([plan_runs(data, tmp_path, compute)], compute, storage=str(tmp_path))
     assert killed
     assert any("its process was lost" in line and "it continues on a new worker" in line for line in lines), lines
