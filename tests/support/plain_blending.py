@@ -29,7 +29,9 @@ CHANNELS = 6
 """The same for all modalities, so that no shape stops one from taking the place of another."""
 
 TOLERANCE = 1e-4
-"""Sums of up to 50 float32 terms near 1 differ by 50 * 2^-23 with their order, and runs have fewer than ten steps."""
+"""Sums of up to 50 float32 terms near 1 differ by 50 * 2^-23 with their order, and runs have fewer than ten steps.
+
+It does not hold if rounding changes the sign of a ReLU's input, which a rare case of `make test-deep` can do."""
 
 
 class Encoder(torch.nn.Linear):
