@@ -18,7 +18,7 @@ from pathlib import Path
 
 from tests.support.paths import ROOT
 
-PREVIOUS_RELEASE = "a61dabe"
+PREVIOUS_RELEASE = "c2196c6"
 
 PACKAGES = ("gblend", "jobs", "pipelines", "schemas")
 

@@ -30,6 +30,7 @@ FORMATS = {
     "36f1e7f": 10,
     "a781359": 10,
     "a61dabe": 10,
+    "c2196c6": 10,
 }
 OLDEST, *BETWEEN, NEWEST = FORMATS
 CHANGED_DEFAULTS = json.loads((ROOT / "tests/changed_defaults.json").read_text())
