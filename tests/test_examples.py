@@ -21,6 +21,7 @@ def without_ray(tmp_path_factory) -> Path:
     return folder
 
 
+@pytest.mark.release
 @pytest.mark.parametrize("example", sorted((ROOT / "examples").glob("own_*.py")), ids=lambda path: path.stem)
 def test_every_example_prints_weights_and_a_comparison_of_methods(example, without_ray, tmp_path):
     done = subprocess.run(

@@ -165,6 +165,7 @@ def epic_kitchens(directory):
         ordinary_clip(directory / "videos/EPIC-KITCHENS" / name / "videos" / f"{name}_01.MP4", seconds=2.0)
 
 
+@pytest.mark.release
 @pytest.mark.in_process
 def test_the_guide_for_audioset_leads_from_the_download_to_the_report(tmp_path, capsys):
     """That of Kinetics runs on a cluster, in tests/jobs/test_submit_search.py."""
@@ -295,6 +296,7 @@ def test_the_training_command_of_a_guide_learns_a_task_of_its_shape(guide, label
     assert min(scores[method] for method in ["naive", *blending]) > 0.3, scores
 
 
+@pytest.mark.release
 def test_the_guide_for_crema_d_trains_on_all_clips_and_learns(tmp_path, capsys):
     """Optimizer and schedule are the recipe's. Classes differ in pitch."""
     for split, actors in (("train", range(1001, 1009)), ("test", range(1009, 1012))):

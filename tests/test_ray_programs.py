@@ -58,6 +58,7 @@ def test_all_ranks_of_a_trainer_learn_with_the_same_weights(ray_session, tmp_pat
     assert min(first["holdout_losses"]) < math.log(2)  # As if two of the four classes were ruled out.
 
 
+@pytest.mark.release
 def test_asha_stops_a_poor_trial_which_leaves_nothing_behind(ray_session, inputs, tmp_path):
     good, poor = (each.metrics for each in example("tune")["search"](inputs / "features/data", str(tmp_path), SHORT))
     assert (good["epoch"], poor["epoch"]) == (SHORT.epochs, 1)

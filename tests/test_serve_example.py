@@ -37,6 +37,7 @@ def port(model, ray_session):
         yield port
 
 
+@pytest.mark.release
 def test_24_clients_get_their_answers_while_8_others_stall(model, port):
     run, files = model
     with stalling(port, 8) as stalled, ThreadPoolExecutor(24) as pool:

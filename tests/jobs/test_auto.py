@@ -85,6 +85,7 @@ def test_the_same_call_keeps_all_work_and_follows_added_and_relabelled_files(mon
         gblend.auto("my clips", out="made", visual_encoder="timm:resnet18")
 
 
+@pytest.mark.release
 @pytest.mark.usefixtures("short_epochs")
 def test_other_files_with_the_same_names_and_old_times_give_their_own_model():
     for folder, flipped in (("first", 0), ("second", 1)):
@@ -120,6 +121,7 @@ def test_a_table_without_splits_is_cross_validated_and_all_of_it_trained_on(caps
     assert Path("made/report.html").read_text() == page
 
 
+@pytest.mark.release
 def test_clips_that_share_a_source_get_a_warning_and_a_score_for_new_sources(caplog, short_epochs):
     """Each of 30 sources has one class and an offset of its own. Only half of them show their class."""
     rng, sources = np.random.default_rng(0), np.arange(300) // 10
@@ -170,6 +172,7 @@ def test_two_files_in_each_class_are_refused_before_anything_is_decoded():
     assert not Path("made/data").exists()
 
 
+@pytest.mark.release
 @pytest.mark.usefixtures("short_epochs")
 def test_audio_that_resampling_removes_and_a_class_of_images_are_named(caplog):
     for number, (split, label, _) in enumerate(CLIPS):
@@ -184,6 +187,7 @@ def test_audio_that_resampling_removes_and_a_class_of_images_are_named(caplog):
         assert text in page
 
 
+@pytest.mark.release
 @pytest.mark.usefixtures("short_epochs")
 def test_a_table_of_audio_files_needs_no_encoder_of_images(caplog):
     write_tree(".wav")
@@ -196,6 +200,7 @@ def test_a_table_of_audio_files_needs_no_encoder_of_images(caplog):
     assert made.command == "gblend predict --run made/model audio.wav"
 
 
+@pytest.mark.release
 @pytest.mark.usefixtures("short_epochs")
 def test_a_table_of_features_needs_no_encoder_and_too_few_test_clips_still_give_a_model():
     rows = [{"id": str(i), "split": split, "label": f"c{y}", "x": [y, i / 99]} for i, (split, y, _) in enumerate(CLIPS)]
@@ -256,6 +261,7 @@ def test_a_table_without_val_gets_one_from_train():
     assert made.dataset.splits == {"train": 36, "val": 4, "test": 20}
 
 
+@pytest.mark.release
 @pytest.mark.usefixtures("short_epochs")
 def test_a_given_val_is_scored_and_a_changed_table_keeps_the_runs_of_the_user():
     def write(clips, prefix="c"):
@@ -273,6 +279,7 @@ def test_a_given_val_is_scored_and_a_changed_table_keeps_the_runs_of_the_user():
     assert len(gblend.Dataset("made/data")) == 62
 
 
+@pytest.mark.release
 @pytest.mark.usefixtures("short_epochs")
 def test_altered_copies_stay_in_one_fold():
     rng = np.random.default_rng(0)
@@ -286,6 +293,7 @@ def test_altered_copies_stay_in_one_fold():
     assert score.value < 0.85  # The classes are arbitrary.
 
 
+@pytest.mark.release
 @pytest.mark.usefixtures("short_epochs")
 def test_a_rare_class_that_is_never_found_is_named_once_and_in_the_log_of_programs(capsys, caplog):
     rng = np.random.default_rng(0)

@@ -139,6 +139,7 @@ def test_new_files_are_scored_and_muted_ones_predicted_without_audio(capsys):
         assert text in capsys.readouterr().err
 
 
+@pytest.mark.release
 def test_silence_that_tells_a_class_stays_audio():
     for at in range(10):
         write_muted(f"media/off/{at}.mkv", 0, at)
@@ -147,6 +148,7 @@ def test_silence_that_tells_a_class_stays_audio():
     assert (prediction.label, prediction.note_kinds) == ("off", ("silent-audio",))
 
 
+@pytest.mark.release
 def test_a_label_too_many_is_a_mistake_and_a_data_frame_has_all_classes():
     rows = []
     for at, label in enumerate(["frog", "owl", "frog|owl"] * 10):
@@ -162,6 +164,7 @@ def test_a_label_too_many_is_a_mistake_and_a_data_frame_has_all_classes():
     assert made.model.evaluate(rows[4:], videos=".").scores["mAP"] > 0.95
 
 
+@pytest.mark.release
 def test_a_class_of_one_group_is_named_and_side_runs_do_not_warn(monkeypatch, caplog):
     monkeypatch.setattr("gblend.api.auto.train_comparison", partial(train_comparison, methods=["uni:noise"]))
     labels = np.r_[np.arange(600) % 2, [2] * 12]

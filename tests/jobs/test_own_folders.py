@@ -62,6 +62,7 @@ def test_the_wheel_has_every_module_and_template(packages):
     assert files(packages / "gblend") == expected - {"jobs/cluster/environment/setup.py"}  # It runs in a clone.
 
 
+@pytest.mark.release
 def test_training_works_beside_them(packages, tmp_path):
     write_folders(tmp_path)
     line = f"train small-cpu --data {write_data(tmp_path / 'data')} --out {tmp_path}/run --method naive --epochs 1"

@@ -60,7 +60,7 @@ def saved_at(run: Path) -> str:
     return json.loads(max(run.glob("state/*/whole.json")).read_text())["at"]
 
 
-@pytest.mark.slow
+@pytest.mark.release
 def test_a_job_that_slurm_ends_loses_no_step_and_goes_on_with_another_copy_of_its_data(tmp_path):
     """All its processes get the signal. Its TMPDIR is long and has no locks, and there is no /proc."""
     first, run, waits = write_data(tmp_path / "job-1"), tmp_path / "run", tmp_path / "waits"

@@ -23,7 +23,7 @@ def train(tmp_path):
     return ["train", "features", "--data", data.path, "--out", str(tmp_path / "run"), "--epochs", "1"]
 
 
-@pytest.mark.slow
+@pytest.mark.release
 def test_a_finished_command_imports_neither_figures_nor_events_nor_what_workers_need(train, tmp_path):
     python("-m", "gblend", *train, cwd=tmp_path)
     imported = python("-X", "importtime", "-m", "gblend", *train, cwd=tmp_path).stderr
@@ -33,7 +33,7 @@ def test_a_finished_command_imports_neither_figures_nor_events_nor_what_workers_
     ] == []
 
 
-@pytest.mark.slow
+@pytest.mark.release
 def test_a_report_is_written_again_if_it_is_cut_or_its_scores_change(train, tmp_path, request):
     request.addfinalizer(partial(gc.set_threshold, *gc.get_threshold()))
     report, thresholds = tmp_path / "run/report.html", (701, 11, 12)

@@ -72,7 +72,7 @@ preprocess(PreprocessConfig(**values))
 """A job without Ray that kills itself at the nth change of a file name."""
 
 
-@pytest.mark.slow
+@pytest.mark.release
 def test_killed_anywhere_the_old_state_or_the_new_one_is_there(one_process, videos, tmp_path):
     run(config(videos, tmp_path, BEFORE))
     old = read(tmp_path)

@@ -103,6 +103,7 @@ def test_a_ray_task_writes_all_shards_of_a_video(
     assert contents(tmp_path) == expected
 
 
+@pytest.mark.release
 def test_on_ray_progress_moves_with_every_shard_of_a_video(tmp_path, monkeypatch, ray_session, s3_client, s3_bucket):
     def step(done, *_):
         written.append(len(list((tmp_path / "data").glob("train/*/done.json"))))
@@ -147,6 +148,7 @@ def test_a_download_may_take_longer_than_the_limit_for_decoding(root, store, mon
     decoder.close()
 
 
+@pytest.mark.release
 def test_the_estimate_counts_a_download_once_for_all_clips_of_its_video(root, store, tmp_path):
     store.take_counts(latency_s=2.0)  # Much longer than a slow, busy machine takes to decode a clip.
     estimate, _ = dataset.preview(settings(root, tmp_path))

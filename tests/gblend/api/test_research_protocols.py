@@ -46,7 +46,7 @@ class Custom(gb.Method):
 
 
 @pytest.mark.report
-@pytest.mark.slow
+@pytest.mark.release
 def test_every_method_has_settings_of_its_own(data, tmp_path):
     methods = ["naive", "offline(learning_rate=0.01)", "ogm-ge(alpha=0.8)", f"{__name__}:Custom(epochs=1, alpha=2)"]
     runs = {run.method: run for run in gb.compare(data, CONFIG, methods=methods, seeds=[0], out=tmp_path / "all").runs}
@@ -89,7 +89,7 @@ def test_a_recipe_may_have_settings_that_a_method_does_not_read_and_a_flag_may_n
 
 
 @pytest.mark.report
-@pytest.mark.slow
+@pytest.mark.release
 def test_without_val_a_share_of_0_trains_on_all_clips(without_val, tmp_path):
     runs = gb.compare(without_val, CONFIG, methods=["naive", "equal"], seeds=[0], out=tmp_path).runs
     assert [(result_of(run)["train_clips"], result_of(run)["heldout_clips"]) for run in runs] == [(180, 0)] * 3

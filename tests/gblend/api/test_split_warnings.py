@@ -41,6 +41,7 @@ def test_mixed_tables_are_named_with_commands_that_keep_them_apart(clips):
     assert [main(shlex.split(command)[1:]) for command in warning.split("`")[1::2]] == [0, 0]
 
 
+@pytest.mark.release
 def test_a_copy_of_val_is_the_test_split_and_only_drawn_folds_mix_it(clips):
     for name, rows in {"train": clips[:40], "val": clips[40:], "test": clips[40:]}.items():
         rows.to_csv(f"{name}.csv", index=False)

@@ -82,6 +82,7 @@ def test_a_run_gives_the_features_of_its_weights_without_their_file(started, dat
     assert gb.fit(data, recipe(settings), method="naive", out=run.path).path == run.path
 
 
+@pytest.mark.release
 def test_an_exported_model_keeps_them(started, tmp_path):
     started[0].export_onnx(tmp_path / "model.onnx")  # It compares the outputs with those of PyTorch.
     assert b"renormalization" in (tmp_path / "model.onnx").read_bytes()

@@ -54,6 +54,7 @@ def edit(path, old, new, *, to=None):
     Path(to or path).write_text(text.replace(old, new))
 
 
+@pytest.mark.release
 @pytest.mark.parametrize("table", [TABLE, "copy.csv"])
 def test_the_first_table_lacks_a_correction_until_it_is_made_there(warnings_of, table):
     edit(TABLE, WRONG, RIGHT, to=table)
@@ -64,6 +65,7 @@ def test_the_first_table_lacks_a_correction_until_it_is_made_there(warnings_of, 
     assert "corrections" not in warnings_of("labels.csv")
 
 
+@pytest.mark.release
 def test_an_older_copy_of_the_table_does_not_undo_a_correction_unnoticed(warnings_of):
     shutil.copy(TABLE, "older.csv")
     edit(TABLE, WRONG, RIGHT)

@@ -198,6 +198,7 @@ def test_two_workers_time_an_all_reduce(data, tmp_path, ray_session):
     assert 0 < row.all_reduce_fraction < 1  # A step has two all-reduces.
 
 
+@pytest.mark.release
 def test_two_workers_must_end_with_the_same_parameters(data, tmp_path, ray_session):
     """The method that works trains first, because it is the longer one."""
     options = {"seeds": [0], "compute": gb.ComputeConfig(workers=2), "dry_run": True}

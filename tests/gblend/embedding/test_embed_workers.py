@@ -39,6 +39,7 @@ def test_a_gpu_that_the_cluster_lacks_is_refused(command, capsys):
     assert "--accelerator-type A100: no node of a Ray cluster has this type of GPU" in capsys.readouterr().err
 
 
+@pytest.mark.release
 def test_motion_has_the_bytes_of_one_machine(ray_session, tmp_path, monkeypatch):
     for seed in range(4):
         write_pan(tmp_path / f"media/{seed % 2}/{seed}.mkv", seed=seed)

@@ -131,7 +131,7 @@ for source in map(EmbeddingSource.from_json, json.loads(sys.argv[1])):
 """
 
 
-@pytest.mark.slow
+@pytest.mark.release
 def test_no_kind_of_encoder_asks_the_hub_for_what_the_cache_has(cache, tmp_path):
     from gblend.embedding.clip_encoder import load_clip_encoder, load_clip_text_encoder
     from gblend.schemas import FeatureSpec

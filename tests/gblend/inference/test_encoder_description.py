@@ -61,6 +61,7 @@ def test_the_metadata_of_an_audio_encoder_name_rate_bins_and_windows(tmp_path):
         assert fact in steps
 
 
+@pytest.mark.release
 def test_a_program_that_follows_the_metadata_has_the_prediction_by_motion(tmp_path):
     def write_ball(path, angle, seed):
         ground = cv2.resize(np.random.default_rng(seed).integers(99, size=(12, 12, 3), dtype=np.uint8), (96, 96))

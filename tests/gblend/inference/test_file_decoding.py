@@ -65,6 +65,7 @@ def test_a_model_of_frames_and_flow(root, tmp_path, monkeypatch, codec):
     assert_skipping_changes_nothing(run, root, monkeypatch, frames=900)
 
 
+@pytest.mark.release
 @pytest.mark.parametrize("options", [{"frames": 4, "fps": 2.0}, {"fps": 1.0}])
 def test_a_model_of_embeddings_as_earlier_releases_trained_it(root, tmp_path, monkeypatch, options):
     run = fit_embeddings(root, tmp_path, rgb=LOW_RATE, options=options)

@@ -100,7 +100,7 @@ print(label, run.predict(upload)[0].label)
 """
 
 
-@pytest.mark.slow
+@pytest.mark.release
 def test_a_forked_child_predicts_and_leaves_its_parent_able_to(tmp_path):
     run = photo_model(tmp_path, f"transformers:{write_dinov2(tmp_path / 'dinov2')}", size_px=224)
     command = [sys.executable, "-c", FORK, run.path, tmp_path / "media/red/1.png"]

@@ -192,7 +192,7 @@ def test_predictors_have_a_section(tmp_path):
 
 
 @pytest.mark.parametrize(("read", "has_flow"), [(["rgb", "logmel"], False), (["look", "sound"], True)])
-@pytest.mark.slow
+@pytest.mark.release
 def test_clips_are_shown_without_modalities_that_no_run_reads_unless_all_read_features(tmp_path, read, has_flow):
     write_comparison(tmp_path)
     runs = [replace(run, config={**run.config, "modalities": read}) for run in read_runs(str(tmp_path))]

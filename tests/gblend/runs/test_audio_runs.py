@@ -122,6 +122,7 @@ def test_a_file_is_predicted_like_its_clip_in_the_dataset(made, folder, tmp_path
                 np.testing.assert_allclose([by_class[name] for name in ACTION.classes], expected, rtol=1e-3)
 
 
+@pytest.mark.release
 def test_a_run_of_the_command_line_is_evaluated(data, folder, tmp_path, capsys):
     out = str(tmp_path / "run")
     size = ["--input.frames", "4", "--input.crop-px", "16", "--input.scale-px", "None", "--epochs", "1"]

@@ -116,7 +116,7 @@ def last_points(tracker, run):
     }
 
 
-@pytest.mark.slow
+@pytest.mark.release
 @pytest.mark.parametrize(("method", "step"), [("equal", 30), ("equal", 55), ("ensemble", 30)])
 def test_after_a_passing_fault_the_trackers_get_the_undisturbed_curves(method, step, data, tmp_path, monkeypatch):
     use_trackers(monkeypatch, tmp_path)

@@ -119,6 +119,7 @@ def test_a_run_that_keeps_epoch_0_resumes_to_the_bit(vectors, tmp_path, patience
     assert_same_run(tmp_path / "stopped", tmp_path / "whole")
 
 
+@pytest.mark.release
 @pytest.mark.report
 def test_comparisons_reports_trackers_and_evaluate_take_the_model_of_epoch_0(vectors, tmp_path):
     compute = replace(HERE, log=("tensorboard",))
@@ -194,6 +195,7 @@ def test_a_search_checks_the_dataset_with_the_users_settings(videos, tmp_path):
         gb.tune(videos, "pretrained", out=tmp_path / "search", num_samples=2, dry_run=True)
 
 
+@pytest.mark.release
 @pytest.mark.parametrize("visual", ["xclip", "timm-resnet"])
 def test_spread_probes_train_what_the_run_trains(videos, tmp_path, visual):
     config = both_encoders(tmp_path, visual, **{"optim.learning_rate": 1e-3})

@@ -175,6 +175,7 @@ def test_heads_keep_the_rows_of_classes_with_the_same_name(lines):
     assert any("60 of the 60 test clips" in line for line in lines)
 
 
+@pytest.mark.release
 @pytest.mark.parametrize("method", ["i2m2", "linear+equal", "linear", "uni:a"])
 def test_any_kind_of_model_is_a_source(method):
     source = gb.fit(data := table("data"), FEATURES, method=method, out="source")
@@ -208,6 +209,7 @@ def test_loaded_encoders_keep_their_standardization_and_new_ones_get_that_of_the
     assert mean == pytest.approx(VECTORS["b"][:120].mean(axis=0) + 2, abs=1e-4)
 
 
+@pytest.mark.release
 @pytest.mark.parametrize("job", [gb.fit, partial(gb.compare, methods=["equal"], seeds=[0, 1])])
 def test_stopped_work_resumes_without_its_source(job, monkeypatch):
     config = FEATURES.with_settings({"epochs": 2, "blend.refit_epochs": 1})

@@ -85,7 +85,7 @@ def as_release_0_2_0(run):
     (run / "config.json").write_text(json.dumps(settings))
 
 
-@pytest.mark.slow
+@pytest.mark.release
 def test_work_that_an_earlier_release_has_started_keeps_its_loss(data, tmp_path):
     config = PAPER.with_settings({"epochs": 2})
     former, runs = config.with_settings({"loss.multi_label": "mean"}), tmp_path / "old" / "runs"

@@ -108,7 +108,7 @@ def test_killed_workers_cost_no_bit(data, alone, tmp_path, lines):
     assert_same_runs(tmp_path, alone)
 
 
-@pytest.mark.slow
+@pytest.mark.release
 def test_a_killed_driver_takes_its_workers_along_and_the_same_command_continues(data, alone, tmp_path):
     code = (
         "import pickle, sys; from gblend.workers.train_runs import train_here;"
