@@ -39,7 +39,7 @@ from .runs.runner import Runner
 from .sample_losses import SampleLosses, gb_estimate
 from .scoring.head_outputs import HeadOutputs, join_outputs, load_outputs
 from .scoring.predictors import score_predictions
-from .search.budget import SearchCost
+from .search.cost import SearchCost
 from .search.sampling import Draw
 from .search.trial_config import TrialConfig
 from .training.hook_arguments import Epoch, ForwardPass, Step

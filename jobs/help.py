@@ -59,6 +59,7 @@ COMMON_FLAGS = {
         "--out DIR": "search directory",
         "--num-samples N": "number of trials",
         "--space NAME": "hyperparameters to search: blends, schedules, weights or module:function",
+        "--no-retrain": "train only the trials, and keep the winner's model",
         "--time-limit-s SECONDS": "end with the best trial so far",
         "--dry-run": "print the cost, and train nothing",
         **_TRAINING,

@@ -29,6 +29,7 @@ def tune(
     search: Literal["random", "grid", "optuna"] = "random",
     space: str = "blends",
     seed: int = 0,
+    retrain: bool = True,
     final_seeds: tuple[int, ...] = (1, 2, 3),
     first_cut_epoch: int | None = None,
     time_limit_s: float | None = None,
@@ -51,20 +52,22 @@ def tune(
             there are several nodes, they must share this storage.
         num_samples: Number of trials. To add trials later, run the same command with a larger number. Default: 8 in
             a random search of a built-in space without pbt, and otherwise 16.
-        max_concurrent: Number of trials at the same time. Default: --parallel-runs, or as many as the cluster has room
-            for.
+        max_concurrent: Number of trials at the same time. An autoscaler is asked for their nodes, also in the race and
+            the final comparison. Default: --parallel-runs, or as many as the present nodes have room for.
         scheduler: What happens to trials that fall behind. asha (successive halving) and median stop them. pbt
             (population based training) continues them from the best trial, with slightly changed settings.
         search: How settings are chosen: at random, from a grid, or by Optuna (needs gblend[tune]).
         space: What is searched: blends (schedules, estimators, their rules and the optimizer), schedules (and probes
             only), weights (fixed weights and the learning rate), or your own as module:function.
         seed: Seed of the search and of every trial.
+        retrain: Train the best trials again with other seeds, in a race and a final comparison. With --no-retrain, only
+            the trials are trained, and the winner is the model of one of them.
         final_seeds: Seeds of the final trainings. They must differ from the seed of the search.
         first_cut_epoch: First epoch after which asha or median may stop a trial. Default: half of the trial's epochs,
             but after its warm-up and its first super-epoch.
         time_limit_s: End with the winner so far when all starts of this search together have taken this time. The
             same command with a larger limit continues.
-        dry_run: Only check the search, and print the branch epochs of its trials, race and final comparison.
+        dry_run: Only check the search, and print what it costs.
         compute: Workers of each trial and their resources.
         recipe: The configuration without flags. Default: ``config``.
         given: The recipe and the flags of a command, in place of ``config`` and ``recipe``.
@@ -79,6 +82,7 @@ def tune(
         scheduler=scheduler,
         max_concurrent=max_concurrent,
         seed=seed,
+        retrain=retrain,
         final_seeds=final_seeds,
         compute=compute,
         recipe=recipe or config,

@@ -1,176 +1,210 @@
-"""The steps of `gblend.tune` after its trials: the race, the schedules, the final comparison and the report."""
+"""The steps of `gblend.tune` after its trials: choose the winner, compare it with its baselines, and report."""
 
 import logging
-from collections.abc import Callable, Mapping, Sequence
-from dataclasses import dataclass, replace
+import math
+from collections.abc import Mapping, Sequence
+from dataclasses import dataclass
+from functools import cached_property
 from typing import Any
 
-from gblend.api.search_result import SearchResult, about
-from gblend.config import ComputeConfig, TrainConfig
-from gblend.config.compute_config import GPU_SETTINGS
-from gblend.config.origins import Origin, TracedConfig
-from gblend.config.settings import setting_of, settings_to_repeat
-from gblend.config.versions import BASE_RECIPE
+from gblend.api.search_request import PreparedSearch
+from gblend.api.search_result import SearchResult
+from gblend.api.search_schedules import schedule_of, write_schedules
 from gblend.errors import JobError
-from gblend.report.search_page import race_table, trial_row, write_search_report
+from gblend.process.progress import progress
+from gblend.report.search_page import race_table, write_search_report
 from gblend.report.trial_figures import importance, why_no_importance
 from gblend.results.text_format import aligned
 from gblend.runs.identity.leaks import search_leaks
 from gblend.runs.plan import Plan
-from gblend.schemas.run import REPORT_FILE
-from gblend.scoring.head_metrics import metric_text
+from gblend.schemas.run import CONFIG_FILE, REPORT_FILE
 from gblend.search.budget import Budget
+from gblend.search.choice import choice_notes, choose
+from gblend.search.cost import final_cost
 from gblend.search.final_comparison import FINAL_DIRECTORY, FINAL_FILE, plan_rows
-from gblend.search.race import RACE_DIRECTORY, Race, entrants, plan_race, race_scores
-from gblend.search.search_config import Search, SearchOptions
-from gblend.search.search_file import LEAKS
-from gblend.search.trial_config import (
-    BEST_FILE,
-    CHEAPEST_FILE,
-    CHOICE_OF_CLIPS,
-    GPU_CHOICES,
-    SEARCH_FILE,
-    TrialConfig,
-    write_schedule,
-)
-from gblend.search.trial_results import Trial, count_unfinished, pareto_trials, require_storage, search_notes
-from gblend.search.verdict import compare_rows
-from gblend.search.winner import Selection, final_runs, read_about, read_selection, select
-from gblend.storage.documents import read_optional, write_json
-from gblend.storage.files import delete
+from gblend.search.race import RACE_DIRECTORY, Race, entrants, plan_race, race_scores, race_seconds, with_margin
+from gblend.search.search_config import Search
+from gblend.search.search_file import stored_notes
+from gblend.search.stored_models import read_final, score_models
+from gblend.search.trial_config import CHOICE_OF_CLIPS, IS_FINISHED, TrialConfig
+from gblend.search.trial_results import Trial, count_unfinished, require_storage, search_notes
+from gblend.search.trial_table import trial_table
+from gblend.search.winner import Selection, final_runs, read_selection, select
+from gblend.storage.documents import write_json
+from gblend.storage.files import exists
 from gblend.workers.run_queue import TimeLimitError
-from gblend.workers.train_runs import train_plans
+from gblend.workers.train_runs import count_parallel_runs, train_plans
 
 logger = logging.getLogger(__name__)
 
 
-@dataclass(frozen=True, kw_only=True, slots=True)
+@dataclass(frozen=True, kw_only=True)
 class Conclusion:
     """The end of a search."""
 
-    search: Search
+    prepared: PreparedSearch
+    trials: list[Trial]
     budget: Budget
-    settings: TracedConfig
-    plain: TrainConfig
-    """The recipe without the user's changes. A schedule has the differences to it."""
-    resources: Callable[[], ComputeConfig]
-    """Called only if there is something to train, because it may start nodes."""
 
-    def reach(self, options: SearchOptions, trials: list[Trial], *, seeds: Sequence[int]) -> SearchResult:
+    def reach(self) -> SearchResult:
         """Choose the winner and compare it with its baselines, as far as there is time left, and write the report."""
-        search, budget = self.search, self.budget
-        out, unfinished = search.out, count_unfinished(trials, options.samples)
-        require_storage(trial for trial in trials if trial.number < options.samples)
-        if unfinished and not budget.is_over_for_trials:
-            raise JobError(f"{unfinished} of {options.samples} trials have not ended; the same command continues them")
-        selection, notes = _required(read_selection(out, trials), trials), search_notes(trials, options.samples)
-        notes += read_optional(f"{out}/{SEARCH_FILE}").get(LEAKS, ())
+        search = self._search
+        samples = self.prepared.options.samples
+        require_storage(trial for trial in self.trials if trial.number < samples)
+        if self._unfinished and not self.budget.is_over_for_trials:
+            raise JobError(f"{self._unfinished} of {samples} trials have not ended; the same command continues them")
+        stored = _required(read_selection(search.out, self.trials), self.trials)
+        logger.info(f"\n{trial_table(self.trials, search.recipe, winner=stored.winner)}\n")
+        selection, last_notes = self._retrain(stored) if search.final_seeds else self._keep_models(stored)
+
+        notes = [*search_notes(self.trials, samples), *choice_notes(selection.choice)]
+        notes += stored_notes(self.prepared.identity)
         notes += [note for note in search_leaks(search.data, search.recipe) if note not in notes]
-        details: dict[str, Any] = {}
-        if not why_no_importance(trials, options.search):
-            domains = {trial.number: search.at(trial.point).domains for trial in trials}
-            details["importance"] = importance(trials, domains, seed=search.seed)
-        if front := pareto_trials(trials):
-            logger.info(f"\n{_front_text(front)}\n")
-        self._write_schedules(selection, details)
-        try:
-            if search.starts_from_recipe and (racing := entrants(trials, former_winner=selection.winner.number)):
-                race = self._run_race(racing)
-                selection = _required(select(trials, race, starts_from_recipe=True), trials)
-                self._write_schedules(selection, details)
-            if unfinished:
-                raise TimeLimitError
-            runs = self._train_rows(selection.winner.trial_config, seeds)
-            self._write_schedules(selection, details, runs)
-        except TimeLimitError:
-            notes.append(
-                f"The time limit ended the search after {budget.used_s:,.0f} s, before its final comparison was done. "
-                "The same command with a larger --time-limit-s continues it."
-            )
-        if final := compare_rows(final_runs(out, selection.winner)):
-            write_json(f"{out}/{FINAL_FILE}", [table.to_json() for table in final.tables])
-        write_search_report(out, out=f"{out}/{REPORT_FILE}", final=final)
-        best_config = self._schedule_of(selection.winner).without(CHOICE_OF_CLIPS).config(self.plain)
+        final = read_final(search.out, selection)
+        if final is not None and final.has_new_seeds:
+            write_json(f"{search.out}/{FINAL_FILE}", [table.to_json() for table in final.tables])
+        write_search_report(search.out, out=f"{search.out}/{REPORT_FILE}", final=final)
+        schedule = schedule_of(self.prepared, selection.winner)
         return SearchResult(
             search,
-            trials,
+            self.trials,
             winner=selection.winner.trial_config,
             tables=final.tables if final else (),
             selection=selection,
-            best_config=best_config,
+            best_config=schedule.without(CHOICE_OF_CLIPS).config(self.prepared.plain),
             final=final,
-            notes=notes,
+            notes=[*notes, *last_notes],
         )
 
     @property
-    def _gpu_choices(self) -> dict[str, Any]:
-        chosen = self.settings.names_from(Origin.HARDWARE, Origin.BEGUN)
-        return {name: getattr(self.search.recipe, name) for name in GPU_SETTINGS if name in chosen}
+    def _search(self) -> Search:
+        return self.prepared.search
 
-    def _schedule_of(self, trial: Trial) -> TrialConfig:
-        """Return the settings of a trial with the user's changes, because the trial was ranked with these changes."""
-        config = trial.trial_config.config(self.search.recipe)
-        derived = {*self._gpu_choices, *self.settings.names_from(Origin.SOURCE)}
-        names = [name for name in settings_to_repeat(self.plain, config) if name not in derived]
-        # Even if these equal the recipe's, another dataset, other GPUs or the source run would change them.
-        chosen = self.settings.names_from(Origin.USER)
-        names += [name for name in chosen if config.init or name in ("batch_size", *GPU_SETTINGS)]
-        changes = {name: setting_of(config, name) for name in names}
-        return replace(trial.trial_config, settings={**changes, **trial.trial_config.settings})
+    @property
+    def _unfinished(self) -> int:
+        return count_unfinished(self.trials, self.prepared.options.samples)
 
-    def _write_schedules(
-        self,
-        selection: Selection,
-        details: Mapping[str, Any],
-        runs: Mapping[str, Sequence[str]] | None = None,
-    ) -> None:
-        """Write ``cheapest.json`` and ``best.json``. The latter lists these final runs, or the winner's so far."""
-        out, winner = self.search.out, selection.winner
-        if read_about(out).get("trial") != winner.number:
-            delete(f"{out}/{FINAL_FILE}")  # It is about a former winner.
-        runs = runs or final_runs(out, winner)
-        details = {**details, "runs": {row: [run.removeprefix(f"{out}/") for run in of] for row, of in runs.items()}}
-        if selection.race is not None:
-            details["race"] = selection.race.to_json()
-        for name, trial, more in ((CHEAPEST_FILE, selection.cheapest, {}), (BEST_FILE, winner, details)):
-            schedule, version = self._schedule_of(trial), self.search.settings_version
-            source = about(trial, self.search) | {GPU_CHOICES: self._gpu_choices} | more
-            source[BASE_RECIPE] = self.search.recipe.base_recipe
-            write_schedule(f"{out}/{name}", schedule, about=source, version=version)
+    @cached_property
+    def _details(self) -> dict[str, Any]:
+        """What ``best.json`` has about the trials, whichever wins."""
+        if why_no_importance(self.trials, self.prepared.options.search):
+            return {}
+        domains = {trial.number: self._search.at(trial.point).domains for trial in self.trials}
+        return {"importance": importance(self.trials, domains, seed=self._search.seed)}
 
-    def _run_race(self, racing: Sequence[Trial]) -> Race:
+    def _keep_models(self, selection: Selection) -> tuple[Selection, list[str]]:
+        """Choose among the models of the trials, and only then score them. Return the selection and notes."""
+        search = self._search
+        notes = []
+        race = selection.race
+        newcomers = [each.number for each in entrants(self.trials) if race and each.number not in race.scores]
+        if race is not None and (race.has_runs or not newcomers):
+            if newcomers:
+                notes.append(
+                    f"The winner is that of the finished race, which trial {newcomers[0]} has not entered. The same "
+                    "command without --no-retrain repeats the race with it."
+                )
+        elif search.starts_from_recipe and (choice := choose(search, self.trials)) is not None:
+            selection = _required(select(self.trials, None, starts_from_recipe=True, choice=choice), self.trials)
+        write_schedules(self.prepared, selection, {**self._details, IS_FINISHED: not self._unfinished})
+        if not final_runs(search.out, selection.winner):
+            score_models(search, selection, resources=self.prepared.resources)
+        if self._unfinished:
+            notes.append(self._time_note("before its last trial"))
+        return selection, notes
+
+    def _retrain(self, selection: Selection) -> tuple[Selection, list[str]]:
+        """Train the race and the final comparison. Return the selection, and a note if the time was too short."""
+        write_schedules(self.prepared, selection, self._details)
+        racing = entrants(self.trials, former_winner=selection.winner.number) if self._search.starts_from_recipe else []
+        plans = {}
+        if len(racing) > 1:
+            plans = {trial.number: plan_race(self._search, trial, self._search.race_seeds) for trial in racing}
+            if reason := self._why_no_race(racing, list(plans.values())):
+                return selection, [reason]
+        try:
+            if racing:
+                race = self._run_race(racing, plans)
+                selection = _required(select(self.trials, race, starts_from_recipe=True), self.trials)
+                write_schedules(self.prepared, selection, self._details)
+            if self._unfinished:
+                raise TimeLimitError
+            runs = self._train_rows(selection.winner.trial_config)
+        except TimeLimitError:
+            return selection, [self._time_note("before its final comparison was done")]
+        write_schedules(self.prepared, selection, self._details, runs)
+        return selection, []
+
+    def _time_note(self, when: str) -> str:
+        return (
+            f"The time limit ended the search after {self.budget.used_s:,.0f} s, {when}. The same command with a "
+            "larger --time-limit-s continues it."
+        )
+
+    def _why_no_race(self, racing: Sequence[Trial], plans: Sequence[Plan]) -> str:
+        """Return a note if the race cannot end in time, and nothing has been paid for it yet; otherwise nothing."""
+        seeds = len(self._search.race_seeds)
+        if race_seconds(racing, seeds=seeds, parallel_runs=1) <= self.budget.left_s:
+            return ""
+        if any(exists(f"{run.directory}/{CONFIG_FILE}") for plan in plans for run in plan.runs):
+            return ""
+        at_once = count_parallel_runs(plans, self._search.compute, requested_runs=self.prepared.max_concurrent)
+        race_s = race_seconds(racing, seeds=seeds, parallel_runs=at_once)
+        left_s = self.budget.left_s
+        if race_s <= left_s:
+            return ""
+        limit_s = math.ceil(self.budget.used_s + with_margin(race_s))
+        return (
+            f"The race was not started: it takes about {race_s:,.0f} s, and the time limit leaves {left_s:,.0f} s. Add "
+            "--no-retrain to choose among the finished trials without a race. Or repeat the command with the larger "
+            f"--time-limit-s {limit_s}, which has room for the race, but not for the final comparison."
+        )
+
+    def _run_race(self, racing: Sequence[Trial], plans: Mapping[int, Plan]) -> Race:
         """Train the entrants with further seeds, unless there is only one."""
+        search = self._search
         if len(racing) == 1:
-            return Race(seeds=(self.search.seed,), scores={racing[0].number: (racing[0].objective,)})
+            return Race(seeds=(search.seed,), scores={racing[0].number: (racing[0].objective,)})
         logger.info(f"race: trials {', '.join(str(trial.number) for trial in racing)} meet on further seeds")
-        plans = {trial.number: plan_race(self.search, trial, self.search.race_seeds) for trial in racing}
-        self._train(list(plans.values()), folder=RACE_DIRECTORY)
+        later_cost = 0.0 if self._unfinished else final_cost(search, racing[0].trial_config)
+        self._train(list(plans.values()), folder=RACE_DIRECTORY, later_cost=later_cost)
         scores = {trial.number: race_scores(trial, plans[trial.number]) for trial in racing}
-        race = Race(seeds=(self.search.seed, *self.search.race_seeds), scores=scores)
+        race = Race(seeds=(search.seed, *search.race_seeds), scores=scores)
         titles, *rows = race_table(racing, race)
         logger.info(f"\n{aligned(titles, rows)}\n")
         return race
 
-    def _train_rows(self, winner: TrialConfig, seeds: Sequence[int]) -> dict[str, list[str]]:
+    def _train_rows(self, winner: TrialConfig) -> dict[str, list[str]]:
         """Train the final comparison, and return the run directories of each row."""
+        search = self._search
         rows = plan_rows(
             winner,
-            self.search.recipe,
-            seeds,
-            data=self.search.data,
-            out=self.search.out,
-            compute=self.search.compute,
-            scales_paper=self.search.scales_paper_schedule,
+            search.recipe,
+            search.final_seeds,
+            data=search.data,
+            out=search.out,
+            compute=search.compute,
+            scales_paper=search.scales_paper_schedule,
         )
         self._train(list({row.directories[0]: row.plan for row in rows}.values()), folder=FINAL_DIRECTORY)
         return {row.name: row.directories for row in rows}
 
-    def _train(self, plans: Sequence[Plan], *, folder: str) -> None:
+    def _train(self, plans: Sequence[Plan], *, folder: str, later_cost: float = 0.0) -> None:
+        """Train a part of the search. The time left includes the branch epochs that follow it, ``later_cost``."""
         is_pending = any(plan.pending for plan in plans)
         if is_pending and self.budget.is_over:
             raise TimeLimitError
-        compute = self.resources() if is_pending else self.search.compute
-        train_plans(plans, compute, storage=f"{self.search.out}/{folder}", deadline_s=self.budget.deadline_s)
+        compute = self.prepared.resources() if is_pending else self._search.compute
+        cost = sum(plan.branch_epochs for plan in plans)
+        with progress("tune", "branch epochs", total=cost + later_cost, is_shown=is_pending) as bar:
+            train_plans(
+                plans,
+                compute,
+                storage=f"{self._search.out}/{folder}",
+                deadline_s=self.budget.deadline_s,
+                requested_runs=self.prepared.max_concurrent,
+                report=lambda share, note: bar.step(share * cost, bar.total, f"{folder}: {note}"),
+            )
 
 
 def _required(selection: Selection | None, trials: Sequence[Trial]) -> Selection:
@@ -184,19 +218,3 @@ def _required(selection: Selection | None, trials: Sequence[Trial]) -> Selection
         f"no trial was finished, and {len(failed)} failed (trial {failed[0].number}: {failed[0].reason}); the same "
         "command tries them again"
     )
-
-
-def _front_text(front: Sequence[Trial]) -> str:
-    """Return the Pareto front as a table, with the score that each cheaper schedule loses."""
-    best = max(front, key=lambda trial: trial.objective)
-    shown = {
-        "number": "trial",
-        "method": "method",
-        "objective": f"{best.split} {metric_text(best.metric)}",
-        "to_best": "to the best",
-        "branch_epochs": "branch epochs",
-        "estimation_epochs": "of them in probes",
-        "seconds": "s",
-    }
-    rows = [trial_row(trial, best) for trial in front]
-    return aligned([*shown.values()], [[str(row[name]) for name in shown] for row in rows])

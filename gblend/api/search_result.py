@@ -15,6 +15,7 @@ from gblend.process.invocation import current_invocation
 from gblend.results.table import ComparisonTable
 from gblend.results.table_columns import table_to_text
 from gblend.results.text_format import wrapped
+from gblend.search.point_text import method_text
 from gblend.search.search_config import Search
 from gblend.search.trial_config import CHEAPEST_FILE, TrialConfig
 from gblend.search.trial_results import Trial, to_table
@@ -56,7 +57,7 @@ class SearchResult(Tabular):
 
     @cached_property
     def best_run(self) -> Run:
-        """The winner's model: its run with the first final seed, or before the final comparison, the best trial."""
+        """The winner's model: its run with the first final seed, or without a final comparison, its trial."""
         return load_run(self.path)
 
     @property
@@ -98,9 +99,8 @@ class SearchResult(Tabular):
         return self.path
 
     def __repr__(self) -> str:
-        best = (
-            f"trial {self._best.number} of {len(self._trials)}: {self.best_method} {self._best.trial_config.settings}"
-        )
+        winner = self._best.trial_config
+        best = f"trial {self._best.number} of {len(self._trials)}: {method_text(winner)} {winner.settings}"
         return f"SearchResult({self.path!r}), best is {best}\n\n{self.to_text(columns=120)}"
 
 

@@ -21,15 +21,18 @@ from gblend.runs.finished_runs import FinishedRun, read_run
 from gblend.runs.identity.dataset_location import read_location
 from gblend.scoring.head_metrics import metric_text
 from gblend.search.budget import planned_trials
-from gblend.search.final_comparison import EQUAL, UNSEARCHED
-from gblend.search.point_text import point_text, value_text
-from gblend.search.race import Race
-from gblend.search.search_file import LEAKS
+from gblend.search.choice import choice_notes
+from gblend.search.cost import trained_branch_epochs
+from gblend.search.final_comparison import EQUAL, FINAL_DIRECTORY, UNSEARCHED
+from gblend.search.point_text import method_text, point_text, value_text
+from gblend.search.race import RACE_DIRECTORY, Race
+from gblend.search.search_file import LEAKS, WARNINGS, stored_notes
+from gblend.search.stored_models import read_final
 from gblend.search.trial_config import SEARCH_FILE
 from gblend.search.trial_files import RUN_DIRECTORY, load_trials
 from gblend.search.trial_results import Trial, pareto_trials, scored_split, search_notes
-from gblend.search.verdict import FinalResult, compare_rows, verdict
-from gblend.search.winner import Selection, final_runs, read_about, read_selection
+from gblend.search.verdict import FinalResult, verdict
+from gblend.search.winner import Selection, read_about, read_selection
 from gblend.storage.documents import read_object
 
 CURVES = (
@@ -53,9 +56,10 @@ def write_search_report(directory: str, *, out: str, title: str = "", final: Fin
     """
     trials, config = load_trials(directory), read_object(f"{directory}/{SEARCH_FILE}")
     selection, notes = read_selection(directory, trials), search_notes(trials, planned_trials(directory))
-    notes += config.pop(LEAKS, ())
+    notes += [*stored_notes(config), *choice_notes(selection and selection.choice)]
+    config = {name: value for name, value in config.items() if name not in (LEAKS, WARNINGS)}
     best, about = selection and selection.winner, read_about(directory)
-    final = final or compare_rows(final_runs(directory, best))
+    final = final or read_final(directory, selection)
     if final is None:
         notes.append("The final comparison is missing; the command of the search adds it.")
     return write_search_page(
@@ -68,9 +72,13 @@ def write_search_report(directory: str, *, out: str, title: str = "", final: Fin
         shares=about.get("importance", {}),
         why_no_shares=why_no_importance(trials, config["search"])
         or "It is computed after the last trial, if the objectives differ.",
-        config={**config, **({"final_seeds": final.tables[0].rows[0].seeds} if final else {})},
+        config={**config, **({"final_seeds": final.tables[0].rows[0].seeds} if final and final.has_new_seeds else {})},
         command=about.get("command", ""),
         notes=notes,
+        further_costs={
+            "race": trained_branch_epochs(f"{directory}/{RACE_DIRECTORY}"),
+            "final comparison": trained_branch_epochs(f"{directory}/{FINAL_DIRECTORY}"),
+        },
     )
 
 
@@ -87,11 +95,12 @@ def write_search_page(
     config: Mapping[str, Any],
     command: str,
     notes: Sequence[str] = (),
+    further_costs: Mapping[str, float] | None = None,
 ) -> str:
     """Write the report and return its path.
 
     ``shares`` is the importance of settings, or ``why_no_shares`` says why there is none. ``notes`` stand beside the
-    winner.
+    winner. ``further_costs`` has the branch epochs of the parts that follow the trials, by name.
     """
     best, (headline, *facts) = selection and selection.winner, verdict(selection, final)
     metric = metric_text(next((t.metric for t in trials if t.metric), "objective"))
@@ -104,7 +113,7 @@ def write_search_page(
         "search.html.jinja",
         names=names,
         title=title,
-        subtitle=_subtitle(trials, metric),
+        subtitle=_subtitle(trials, metric, further_costs or {}),
         headline=headline,
         facts=[*facts, *notes],
         split=scored_split(trials),
@@ -112,7 +121,7 @@ def write_search_page(
         best=None
         if best is None
         else [(name, value_text(value)) for name, value in best.trial_config.settings.items()],
-        best_method="" if best is None else best.trial_config.method,
+        best_method="" if best is None else method_text(best.trial_config),
         figures={
             "curves": section("Learning curves", replace(curves_figure(trials, metric, names, best), caption=CURVES)),
             "parallel": section(
@@ -147,6 +156,7 @@ def _final_table(final: FinalResult) -> dict[str, Any]:
     columns = comparison_columns(table, (UNSEARCHED, EQUAL))
     shown = (column for group in FINAL_COLUMNS for column in columns[group] if column.is_filled)
     return {
+        "has_new_seeds": final.has_new_seeds,
         "scores": f"{table.split} {table.metric_label}",
         "methods": [row.method for row in table.rows],
         "columns": list(shown),
@@ -160,7 +170,7 @@ def race_table(trials: Sequence[Trial], race: Race) -> list[list[str]]:
     rows = [
         [
             str(trial.number),
-            trial.trial_config.method,
+            method_text(trial.trial_config),
             *map(decimal, (*race.scores[trial.number], race.mean(trial.number))),
             f"{round(trial.branch_epochs, 1):g}",
         ]
@@ -177,7 +187,7 @@ def trial_row(trial: Trial, best: Trial | None) -> dict[str, Any]:
         "number": trial.number,
         "best": is_best,
         "state": trial.state,
-        "method": trial.trial_config.method,
+        "method": method_text(trial.trial_config),
         "objective": decimal(trial.objective),
         "to_best": "" if best is None or is_best else decimal(trial.objective - best.objective, signed=True),
         "epochs": 0 if last is None else last.epoch,
@@ -189,8 +199,12 @@ def trial_row(trial: Trial, best: Trial | None) -> dict[str, Any]:
     }
 
 
-def _subtitle(trials: Sequence[Trial], metric: str) -> str:
+def _subtitle(trials: Sequence[Trial], metric: str, further_costs: Mapping[str, float]) -> str:
     counts = {state: sum(trial.state == state for trial in trials) for state in ("finished", "stopped", "failed")}
     parts = [f"{len(trials)} trials", *(f"{count} {state}" for state, count in counts.items() if count)]
-    total = sum(trial.branch_epochs for trial in trials)
-    return " · ".join([*parts, f"chosen by {scored_split(trials)} {metric}", f"{total:g} branch epochs in all"])
+    costs = {"trials": sum(trial.branch_epochs for trial in trials)}
+    costs |= {name: cost for name, cost in further_costs.items() if cost}
+    total = f"{sum(costs.values()):g} branch epochs in all"
+    if len(costs) > 1:
+        total += f" ({', '.join(f'{name} {cost:g}' for name, cost in costs.items())})"
+    return " · ".join([*parts, f"chosen by {scored_split(trials)} {metric}", total])

@@ -21,7 +21,7 @@ from matplotlib.ticker import MaxNLocator
 from gblend.process.global_state import log_levels
 from gblend.report.page import INK, MUTED, RULE, Figure, head_ink, panel
 from gblend.results.text_format import decimal
-from gblend.search.point_text import setting_name, value_text
+from gblend.search.point_text import method_text, setting_name, value_text
 from gblend.search.sampling import Domain
 from gblend.search.trial_results import Trial, best_trial, pareto_trials, scored_split
 
@@ -126,7 +126,7 @@ class ParallelAxis:
 
 def methods_of(trials: Sequence[Trial]) -> tuple[str, ...]:
     """Return the sorted methods of the trials. Their positions in the ``names`` of a page decide their colors."""
-    return tuple(sorted({trial.trial_config.method for trial in trials}))
+    return tuple(sorted({method_text(trial.trial_config) for trial in trials}))
 
 
 def parallel_axes(trials: Sequence[Trial]) -> list[ParallelAxis]:
@@ -138,7 +138,8 @@ def parallel_axes(trials: Sequence[Trial]) -> list[ParallelAxis]:
     values: dict[str, dict[int, Any]] = {}
     for trial in trials:
         for name, value in trial.point.items():
-            values.setdefault(name, {})[trial.number] = value
+            is_method = name == "method" and value == trial.trial_config.method
+            values.setdefault(name, {})[trial.number] = method_text(trial.trial_config) if is_method else value
     varied = [name for name, by_trial in values.items() if len(set(by_trial.values())) > 1]
     shown = sorted(varied, key=lambda name: -len(values[name]))[:MAX_AXES]
     return [_make_axis(name, values[name]) for name in varied if name in shown]
@@ -179,7 +180,7 @@ def curves_figure(trials: Sequence[Trial], metric: str, names: tuple[str, ...], 
     with panel("trial-curves", "Objective by epoch", heads=names, size_px=(440, 300)) as drawing:
         axes = drawing.axes
         for trial in shown:
-            colour, is_best = head_ink(trial.trial_config.method, names), trial == best
+            colour, is_best = head_ink(method_text(trial.trial_config), names), trial == best
             epochs, values = [results.epoch for results in trial.reached], [results.value for results in trial.reached]
             axes.plot(epochs, values, color=colour, alpha=1.0 if is_best else 0.35, linewidth=2.4 if is_best else 1)
             marker = {"finished": "o", "stopped": "x", "failed": "x", "running": ""}[trial.state]
@@ -223,7 +224,7 @@ def parallel_figure(trials: Sequence[Trial], names: tuple[str, ...], winner: Tri
             axes.plot(
                 range(len(heights)),
                 heights,
-                color=head_ink(trial.trial_config.method, names),
+                color=head_ink(method_text(trial.trial_config), names),
                 alpha=1.0 if is_best else 0.12 + 0.38 * quality,
                 linewidth=2.6 if is_best else 1.1,
                 zorder=3 if is_best else 2,
@@ -250,7 +251,7 @@ def cost_figure(trials: Sequence[Trial], metric: str, names: tuple[str, ...]) ->
         costs, values = [trial.branch_epochs for trial in front], [trial.objective for trial in front]
         axes.step(costs, values, where="post", color=MUTED, linewidth=1.2)
         for trial in finished:
-            colour, on_front = head_ink(trial.trial_config.method, names), trial in front
+            colour, on_front = head_ink(method_text(trial.trial_config), names), trial in front
             axes.plot(trial.branch_epochs, trial.objective, "o", color=colour, alpha=1.0 if on_front else 0.4)
             if on_front:
                 point = (trial.branch_epochs, trial.objective)

@@ -81,6 +81,12 @@ def plain_predictor(run: RunResult) -> str:
     return FUSED if has_fused else run.primary
 
 
+def with_predictors(run: RunResult) -> RunResult:
+    """Add the scores of the predictors to those of the heads."""
+    predictors = {} if run.predictions is None else run.predictions.scores
+    return replace(run, scores={split: predictors.get(split, {}) | heads for split, heads in run.scores.items()})
+
+
 def scores_by(
     predictor_of: Callable[[RunResult], str], runs: Sequence[RunResult], *, split: str, task: str = ""
 ) -> dict[Scoring, HeadScore]:

@@ -36,11 +36,28 @@ CLIPS_FOR_PROGRESS = 100_000
 
 
 class StoredPredictions:
-    """The predictions of some runs with these ``windows``, by split. ``data`` is their dataset, if it has moved."""
+    """The predictions of some runs."""
 
     def __init__(
-        self, runs: Sequence[FinishedRun], *, windows: Mapping[str, Views] | None = None, data: str = ""
+        self,
+        runs: Sequence[FinishedRun],
+        *,
+        windows: Mapping[str, Views] | None = None,
+        data: str = "",
+        evaluations: Mapping[tuple[str, str], str] | None = None,
+        clips: Mapping[str, ClipIndex] | None = None,
     ) -> None:
+        """Read nothing yet.
+
+        Args:
+            runs: The runs. No two have the same method, fold and seed.
+            windows: By split, the windows of the predictions. Default: the central one.
+            data: The dataset of the runs, if it has moved.
+            evaluations: By run directory and split, the JSON file of an evaluation that lies outside the run.
+            clips: By split, the clips of all runs, if the caller has them. A dataset does not list a holdout set.
+        """
+        self._evaluations = evaluations or {}
+        self._clips = clips or {}
         self._runs = {(run.result.method, run.result.fold, run.result.seed): run for run in runs}
         self._windows = windows or {}
         self._data = data
@@ -139,12 +156,12 @@ class StoredPredictions:
         """Return the outputs by task key, and the ids of their clips, which only evaluations store."""
         keys = [scoring.task] if scoring.task else list(heads_by_task(run.result.heads))
         views = self._windows.get(scoring.split, CENTRAL)
-        path = f"{run.directory}/{OUTPUTS_FILE}"
-        if views != CENTRAL:
-            path = clip_scores_path(evaluation_path(run.directory, scoring.split, views))
+        evaluation = "" if views == CENTRAL else evaluation_path(run.directory, scoring.split, views)
+        evaluation = self._evaluations.get((run.directory, scoring.split), evaluation)
+        path = clip_scores_path(evaluation) or f"{run.directory}/{OUTPUTS_FILE}"
         if not run.directory or not exists(path):
             raise InputError(f"{run.name} has no {path.removeprefix(f'{run.directory}/')}")
-        if views != CENTRAL:
+        if evaluation:
             stored = read_clip_scores(path)
             return stored.labelled({key: stored.outputs[key] for key in keys}), stored.clip_ids
         by_task = {key: load_outputs(path, key, split=scoring.split) for key in keys}
@@ -154,6 +171,8 @@ class StoredPredictions:
 
     def clips_of(self, run: FinishedRun, split: str) -> ClipIndex | None:
         """Return the clips of a run's split. None if they cannot be read, which `notes` then reports."""
+        if split in self._clips:
+            return self._clips[split]
         key = (split, *_clip_settings(run))
         if key not in self._indexes:
             try:

@@ -67,10 +67,10 @@ def with_evaluations(runs: Sequence[FinishedRun]) -> EvaluatedRuns:
         if windows == CENTRAL:
             side_by_side.append(_view_scores(results, split, windows))
             continue
-        evaluated = [_with_scores(result, each) for result, each in zip(results, scores, strict=True) if each]
+        evaluated = [with_scores(result, each) for result, each in zip(results, scores, strict=True) if each]
         if all(scores):
             views[split] = windows
-            best = [_with_scores(result, each) for result, each in zip(best, scores, strict=True) if each]
+            best = [with_scores(result, each) for result, each in zip(best, scores, strict=True) if each]
         else:
             notes.append(
                 f"Only {len(evaluated)} of {len(runs)} runs have {split} scores with "
@@ -102,7 +102,7 @@ def _usable_evaluations(run: FinishedRun) -> tuple[dict[Protocol, SplitScores], 
                 else result.predictions.scores[scores.split]
             )
             scores = replace(scores, heads=result.scores[scores.split], ways=ways)
-        evaluated = _with_scores(run.result, scores).primary_score(scores.split)
+        evaluated = with_scores(run.result, scores).primary_score(scores.split)
         labels = {scores.annotations_file, run.config.get(ANNOTATIONS_FILE, "")} - {""}
         has_same_count = evaluated is not None and evaluated.count == own.count
         if has_same_count and (len(labels) <= 1 or has_clips_of_run(run, scores)):
@@ -112,10 +112,11 @@ def _usable_evaluations(run: FinishedRun) -> tuple[dict[Protocol, SplitScores], 
     return usable, notes
 
 
-def _with_scores(result: RunResult, scores: SplitScores) -> RunResult:
+def with_scores(result: RunResult, scores: SplitScores) -> RunResult:
     """Return a result with the scores of an evaluation for its split, compared by the same predictor and metric."""
     split, predictions = scores.split, result.predictions
-    metric = next(iter(result.scores[split].values())).metric
+    own_scores = result.scores.get(split) or next(iter(result.scores.values()))  # A trial has no score on test.
+    metric = next(iter(own_scores.values())).metric
     if predictions is not None:
         predictions = replace(predictions, scores={**predictions.scores, split: scores.ways})
     evaluated = replace(result, scores={**result.scores, split: scores.heads}, predictions=predictions)

@@ -2,7 +2,7 @@
 
 import logging
 import math
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass, field, replace
 from functools import partial
 from itertools import product
@@ -100,6 +100,8 @@ class Plan:
     """A log line on the parts that the runs load from ``config.init``."""
     label: str = ""
     """Tells the plan's runs from runs of other plans with the same methods and seeds, in messages and log services."""
+    method_names: Mapping[str, str] = field(default_factory=dict)
+    """Names of methods in messages, where they differ from the stored ones."""
     group: str = ""
     """Directory of the comparison or the search that its runs belong to, if any."""
     clips: ClipCounts | None = None
@@ -120,6 +122,10 @@ class Plan:
     def branch_epochs(self) -> float:
         """Branch epochs of all unfinished runs."""
         return sum(run.branch_epochs for run in self.unfinished)
+
+    def shown_method(self, method: str) -> str:
+        """Return the name of a method in messages."""
+        return self.method_names.get(method, method)
 
 
 def make_plan(

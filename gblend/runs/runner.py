@@ -90,6 +90,8 @@ class Runner:
     run resumes from there."""
     label: str = ""
     """Comes before the name of a run in messages and log services, such as ``trial 3``."""
+    method_names: Mapping[str, str] = field(default_factory=dict)
+    """Names of methods in messages, where they differ from the stored ones."""
     logs_scores: bool = False
     """Whether the log gets the scores of the heads after each epoch."""
     group: str = ""
@@ -251,4 +253,5 @@ class Runner:
         return make_trainer(run, parts, compute=self.compute, device=self.device)
 
     def _title(self, run: RunSetup) -> str:
-        return with_label(self.label, f"{run.spec.method} seed {run.spec.seed}")
+        method = self.method_names.get(run.spec.method, run.spec.method)
+        return with_label(self.label, f"{method} seed {run.spec.seed}")

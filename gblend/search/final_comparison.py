@@ -22,6 +22,7 @@ from gblend.runs.identity.same_work import work_changes
 from gblend.runs.plan import Plan, make_plan
 from gblend.schedule import super_epochs
 from gblend.schemas.run import CONFIG_FILE
+from gblend.search.point_text import method_names
 from gblend.search.trial_config import TrialConfig
 from gblend.storage.documents import read_object
 from gblend.storage.files import exists, list_directory
@@ -146,7 +147,7 @@ def plan_rows(
             data, config, [row.method], seeds, compute=compute, directory_of=run_directory, recipe=recipe, group=out
         )
         label = {row.method: "", PAPER_SCHEDULE: paper_label(config.to_json())}.get(name, name)
-        rows[name] = Row(name=name, method=row.method, plan=replace(plan, label=label))
+        rows[name] = Row(name=name, method=row.method, plan=replace(plan, label=label, method_names=method_names(row)))
     return list(rows.values())
 
 

@@ -82,9 +82,14 @@ def with_optimizer_of(
 
     Its cost stays the same, so a dry run knows it. The point does not move if it would become a ``known`` one.
     """
-    own = {RATE: recipe.optim.learning_rate, DECAY: recipe.optim.weight_decay}
-    point = sample.point | {name: best[name] for name, value in own.items() if sample.point.get(name) == value}
+    point = sample.point | {name: best[name] for name in unvaried_optimizer(sample.point, recipe)}
     return sample if point in known else sample_at(space, point)
+
+
+def unvaried_optimizer(point: Point, recipe: TrainConfig) -> list[str]:
+    """Return the names of those optimizer settings of a point that have the recipe's value."""
+    own = {RATE: recipe.optim.learning_rate, DECAY: recipe.optim.weight_decay}
+    return [name for name, value in own.items() if point.get(name) == value]
 
 
 def _first_changes(recipe: TrainConfig) -> list[Mapping[str, Any]]:

@@ -5,7 +5,7 @@ repeat a result.
 """
 
 import logging
-from collections.abc import Mapping, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from typing import Any
 
 import optuna
@@ -26,18 +26,29 @@ MAX_SUGGESTIONS = 10
 
 
 class OptunaPoints(Searcher):
-    """Gives Tune the number of the next trial, and adds its point to ``points``."""
+    """Gives Tune the configuration of the next trial, and adds its point to ``points``."""
 
-    def __init__(self, search: Search, points: dict[int, Sample], *, spare: Sequence[Sample]) -> None:
-        """Begin with the ``points`` of trials that have begun. ``spare`` has a different point for every trial."""
+    def __init__(
+        self,
+        search: Search,
+        points: dict[int, Sample],
+        *,
+        spare: Sequence[Sample],
+        make_config: Callable[[int, Sample], dict[str, Any]] = lambda number, _: {"number": number},
+    ) -> None:
+        """Begin with the ``points`` of trials that have begun.
+
+        ``spare`` has a different point for every trial. ``make_config`` gives Tune's ``config`` of a trial at a point.
+        """
         super().__init__(metric=OBJECTIVE, mode="max")
         self._search, self._points, self._spare = search, points, spare
+        self._make_config = make_config
         # With the seed of the first start, the sampler would suggest the same points again.
         sampler = optuna.samplers.TPESampler(n_startup_trials=STARTUP_TRIALS, seed=search.seed + 1000 * len(points))
         self._study = optuna.create_study(direction="maximize", sampler=sampler)
         self._asked: dict[str, optuna.Trial] = {}
 
-    def suggest(self, trial_id: str) -> dict[str, int]:
+    def suggest(self, trial_id: str) -> dict[str, Any]:
         """Return the configuration of the next trial. Those that have begun come again, for their results."""
         number = len(self._asked)
         if self._search.starts_from_recipe and number < STARTUP_TRIALS:
@@ -46,7 +57,7 @@ class OptunaPoints(Searcher):
             self._asked[trial_id], _ = self._ask(self._points[number])
         else:
             self._asked[trial_id], self._points[number] = self._ask_for_new()
-        return {"number": number}
+        return self._make_config(number, self._points[number])
 
     def on_trial_complete(self, trial_id: str, result: Mapping[str, Any] | None = None, error: bool = False) -> None:
         """Tell Optuna the last objective of a trial."""

@@ -152,6 +152,11 @@ def exploit(objectives: Mapping[int, float], *, seed: int, generation: int) -> d
     return {number: best[int(rng.integers(count))] for number in sorted(worst)}
 
 
+def is_movable(draw: str) -> bool:
+    """Return whether `explore` perturbs a draw of this name."""
+    return draw in CHANGEABLE or draw.startswith(WEIGHT_PREFIX)
+
+
 def explore(
     space: Space[TrialConfig], member: Member, recipe: TrainConfig, *, epoch: int, seed: tuple[int, int, int]
 ) -> Member:
@@ -160,7 +165,7 @@ def explore(
     ``epoch`` is the number of finished epochs of the copied trial. ``seed`` holds the seed of the search and the
     numbers of the generation and of the trial that copies.
     """
-    movable = [name for name in member.point if name in CHANGEABLE or name.startswith(WEIGHT_PREFIX)]
+    movable = [name for name in member.point if is_movable(name)]
     sample = perturb_point(space, member.point, movable=movable, seed=seed)
     current = config_at(member.trial_config.config(recipe), epoch)
     later = tuple(member.trial_config.settings.get("later", ()))

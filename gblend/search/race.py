@@ -15,6 +15,7 @@ from gblend.results.paired_interval import ROUNDING
 from gblend.results.run_notes import without_diverged_scores
 from gblend.runs.finished_runs import read_run
 from gblend.runs.plan import Plan, make_plan
+from gblend.search.point_text import method_names
 from gblend.search.search_config import Search
 from gblend.search.trial_results import Trial, ranked_trials
 
@@ -35,7 +36,7 @@ DIVERGED = 0.0
 """Score of a run that has diverged."""
 
 TIME_MARGIN, START_S = 1.25, 60.0
-"""Factor and addition to the measured time of the trials in `race_seconds`. The latter is for starting workers."""
+"""Factor and addition of `with_margin`. The latter is for starting workers."""
 
 AS_GOOD = 0.01
 """A cheaper schedule is as good as the winner if its mean score is at most this much lower."""
@@ -49,6 +50,11 @@ class Race:
     """The seed of the search, then the further ones."""
     scores: Mapping[int, tuple[float, ...]]
     """By the number of a trial, a score for each seed."""
+
+    @property
+    def has_runs(self) -> bool:
+        """Whether anything was trained for it. A single entrant wins without a run."""
+        return len(self.scores) > 1
 
     def mean(self, number: int) -> float:
         """Return the mean score of a trial."""
@@ -118,12 +124,21 @@ def entrants(trials: Sequence[Trial], *, former_winner: int | None = None) -> li
     return [trial for trial in ranked if trial in chosen or trial.number == former_winner]
 
 
-def race_seconds(trials: Sequence[Trial], *, seeds: int, parallel_runs: int) -> float:
-    """Estimate how long a race of these trials would take, from their own times."""
-    seconds = [trial.reached[-1].seconds for trial in entrants(trials)]
+def race_seconds(racing: Sequence[Trial], *, seeds: int, parallel_runs: int) -> float:
+    """Estimate how long the race of these entrants takes, from their own times and without a margin."""
+    seconds = [trial.reached[-1].seconds for trial in racing]
     if len(seconds) < 2 or not seeds:
         return 0.0
-    return START_S + TIME_MARGIN * max(seeds * sum(seconds) / parallel_runs, *seconds)
+    return max(seeds * sum(seconds) / parallel_runs, *seconds)
+
+
+def with_margin(race_s: float) -> float:
+    """Return the time to reserve for a race with this estimate.
+
+    >>> with_margin(400.0), with_margin(0.0)
+    (560.0, 0.0)
+    """
+    return START_S + TIME_MARGIN * race_s if race_s else 0.0
 
 
 def plan_race(search: Search, trial: Trial, seeds: Sequence[int]) -> Plan:
@@ -139,7 +154,7 @@ def plan_race(search: Search, trial: Trial, seeds: Sequence[int]) -> Plan:
         recipe=search.recipe,
         group=search.out,
     )
-    return replace(plan, label=f"trial {trial.number}")
+    return replace(plan, label=f"trial {trial.number}", method_names=method_names(trial.trial_config))
 
 
 def race_scores(trial: Trial, plan: Plan) -> tuple[float, ...]:

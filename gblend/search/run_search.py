@@ -19,23 +19,22 @@ import ray
 from ray import tune
 from ray.tune.search import Searcher
 
-from gblend.config import ComputeConfig
-from gblend.errors import InputError
 from gblend.process.durations import Step
 from gblend.process.global_state import environment_variables, log_levels
 from gblend.ray_internals.tune import silent_progress
 from gblend.runs.identity.run_files import RAY_PREFIX
-from gblend.runs.plan import Plan
 from gblend.search.budget import Budget
+from gblend.search.near_recipe import unvaried_optimizer
 from gblend.search.population_based_training import train_population
+from gblend.search.sampling import Sample
 from gblend.search.schedulers import make_scheduler
 from gblend.search.search_config import CUTTING, Search, SearchOptions
+from gblend.search.search_progress import SearchProgress
 from gblend.search.trial_callback import TrialCallback, trial_number
-from gblend.search.trial_files import collect_trials, load_trials, retry_trial
+from gblend.search.trial_files import collect_trials, load_trial, load_trials, retry_trial, trial_directory
 from gblend.search.trial_points import count_trials, draw_points
 from gblend.search.trial_relay import TrialRelay
 from gblend.search.trial_results import Trial
-from gblend.workers.placement import amounts_text, count_fitting_workers, fitting_runs, resources_of, without_clips
 from gblend.workers.ray_group import make_ray_workers
 from gblend.workers.ray_storage import ray_storage
 from gblend.workers.run_queue import TimeLimitError, at_work
@@ -43,41 +42,6 @@ from gblend.workers.worker import Worker
 from gblend.workers.worker_log import listen_to_workers, start_on_this_node
 
 logger = logging.getLogger(__name__)
-
-
-def max_parallel_trials(
-    nodes: Sequence[Mapping[str, float]], compute: ComputeConfig, asked: int | None, plan: Plan | None = None
-) -> tuple[int, str]:
-    """Return how many trials can run in parallel, and a sentence that explains the number.
-
-    Tune does not see the workers of a trial, so the number follows from the resources of the cluster. The user can ask
-    for more trials if the cluster adds nodes on demand. ``plan`` has runs that need as much memory as the trials.
-
-    >>> max_parallel_trials([{"CPU": 4.0}, {"CPU": 5.0}], ComputeConfig(workers=2), None)
-    (4, '4 trials side by side: the cluster has room for 9 workers of 1 CPU, and a trial has 2')
-    """
-    worker = resources_of(compute)
-    workers = count_fitting_workers(nodes, worker)
-    room = f"the cluster has room for {workers} workers of {amounts_text(worker)}"
-    explanation = f"{room}, and a trial has {compute.world_size}"
-    fitting = workers // compute.world_size
-    asked = asked or compute.parallel_runs
-    if asked is None and fitting < 1:
-        raise InputError(
-            f"{explanation}: not one trial can run; use fewer --workers, or --max-concurrent where nodes are added on "
-            "demand"
-        )
-    if asked is None and plan is not None:
-        in_memory = fitting_runs(without_clips(nodes, compute, [plan]), compute, memory_bytes=plan.memory_bytes)
-        if in_memory < fitting:
-            fitting = in_memory
-            explanation = (
-                f"memory limits them, because each worker needs about {plan.memory_bytes / 1e9:.1f} GB; "
-                "--max-concurrent sets another number"
-            )
-    count = fitting if asked is None else asked
-    trials = f"{count} trial{'s' if count > 1 else ''} side by side"
-    return count, f"{trials}: {explanation}{' (as asked for)' if asked else ''}"
 
 
 TUNE_ENVIRONMENT = {
@@ -93,14 +57,13 @@ def run_search(
     options: SearchOptions,
     *,
     budget: Budget | None = None,
-    step: Step | None = None,
+    step: Step = lambda *_: None,
     workers: Sequence[Worker] | None = None,
 ) -> list[Trial]:
     """Run all unfinished and failed trials on the connected cluster, and return all trials, sorted by number.
 
-    ``step`` is called with finished epochs, epochs in total and a description, for a progress bar. If it is None, the
-    log has lines about finished epochs. Without ``workers``, there are new ones on the cluster, one for each trial that
-    runs in parallel. Trials stay unfinished only if the time of the ``budget`` is over.
+    ``step`` gets the progress of the whole search, in branch epochs. Without ``workers``, there are new ones on the
+    cluster, one for each parallel trial. Trials stay unfinished only if the time of the ``budget`` is over.
     """
     variables = {name: os.environ.get(name, value) for name, value in TUNE_ENVIRONMENT.items()}
     if options.search == "optuna":
@@ -113,7 +76,7 @@ def run_search(
 
 
 def _run_search(
-    search: Search, options: SearchOptions, budget: Budget, step: Step | None, workers: Sequence[Worker] | None
+    search: Search, options: SearchOptions, budget: Budget, step: Step, workers: Sequence[Worker] | None
 ) -> None:
     drawn = draw_points(search, options)
     begun = load_trials(search.out)
@@ -128,12 +91,12 @@ def _run_search(
         from gblend.search.optuna_search import OptunaPoints  # Optuna is an optional package.
 
         points = {number: search.at(trial.point) for number, trial in trials.items()}
-        searcher = OptunaPoints(search, points, spare=drawn)
+        searcher = OptunaPoints(search, points, spare=drawn, make_config=partial(tune_config, search, options))
     relay = start_on_this_node(TrialRelay, threads=4 + 4 * options.max_concurrent)
     callback = TrialCallback(
         search=search,
         relay=relay,
-        step=step,
+        progress=SearchProgress(search=search, drawn=drawn, samples=samples, step=step),
         samples=samples,
         points=points,
         trials=trials,
@@ -181,16 +144,20 @@ def _run_tuner(
     """Have Tune run these trials until they end or pause."""
     callback.pause_epoch, callback.expected = pause_epoch, set(numbers)
     filesystem, root = ray_storage(search.out)
+    space = {}
+    if searcher is None:
+        space = _space_of({number: tune_config(search, options, number, callback.points[number]) for number in numbers})
     tuner = tune.Tuner(
         make_trainable(callback.relay),
-        param_space={} if searcher is not None else {"number": tune.grid_search(sorted(numbers))},
+        param_space=space,
         tune_config=tune.TuneConfig(
             scheduler=make_scheduler(options.scheduler),
             search_alg=searcher,
             num_samples=len(numbers) if searcher is not None else 1,
             max_concurrent_trials=options.max_concurrent,
             reuse_actors=True,
-            trial_name_creator=lambda trial: f"trial-{trial_number(trial):04d}",
+            trial_name_creator=_trial_name,
+            trial_dirname_creator=_trial_name,  # The default has the settings in it, which may be any text.
         ),
         run_config=tune.RunConfig(
             name=f"{RAY_PREFIX}{time.time_ns()}",
@@ -202,6 +169,30 @@ def _run_tuner(
         ),
     )
     tuner.fit()
+
+
+def tune_config(search: Search, options: SearchOptions, number: int, sample: Sample) -> dict[str, Any]:
+    """Return Tune's ``config`` of a trial: its number, its method, and those settings that are already final.
+
+    Until a trial begins, it may still take the learning rate and the weight decay of the best one.
+    """
+    if (begun := load_trial(trial_directory(search.out, number))) is not None:
+        return {"number": number, **begun.trial_config.to_json()}
+    undecided = unvaried_optimizer(sample.point, search.recipe) if options.adopts_optimizer(search, number) else ()
+    return {"number": number, **sample.output.without(undecided).to_json()}
+
+
+def _space_of(configs: Mapping[int, Mapping[str, Any]]) -> dict[str, Any]:
+    """Return the ``param_space`` whose trials have these configurations, in the order of their numbers."""
+    return {
+        "number": tune.grid_search(sorted(configs)),
+        "method": tune.sample_from(lambda config: configs[config["number"]]["method"]),
+        "settings": tune.sample_from(lambda config: configs[config["number"]]["settings"]),
+    }
+
+
+def _trial_name(tune_trial: Any) -> str:
+    return f"trial-{trial_number(tune_trial):04d}"
 
 
 def make_trainable(relay: Any) -> Any:

@@ -7,11 +7,13 @@ import importlib.util
 import math
 from collections.abc import Mapping
 from dataclasses import dataclass, field, replace
-from typing import Any, Literal
+from typing import Any, Literal, cast
 
 from gblend.config import ComputeConfig, TrainConfig
 from gblend.config.versions import VERSION
-from gblend.data.clip_index import resolve_modalities
+from gblend.data.clip_index import ClipIndex, resolve_modalities
+from gblend.data.run_data import load_run_data, without_test
+from gblend.data.stored_clip_dataset import StoredClipDataset
 from gblend.errors import InputError
 from gblend.methods import find_method
 from gblend.schemas.checks import require
@@ -29,6 +31,9 @@ SchedulerName = Literal["asha", "median", "pbt", "none"]
 
 SAMPLES, SAMPLES_NEAR_RECIPE = 16, 8
 """Default numbers of trials. Fewer are enough near the recipe, which leaves the cost of the others to the race."""
+
+FINAL_SEEDS = (1, 2, 3)
+"""Default seeds of the final comparison."""
 
 CUTTING = ("asha", "median")
 """Schedulers that stop trials."""
@@ -62,6 +67,8 @@ class Search:
     """The recipe without the user's flags. A trial need not read what it sets."""
     split: str = "val"
     """What trials are scored on (`gblend.data.run_data.without_test`)."""
+    final_split: str = "test"
+    """What the winner is scored on."""
     first_cut: int | None = None
     """First epoch after which a trial may stop. None: it follows from the trial's settings."""
     rung_fraction: float | None = None
@@ -70,6 +77,8 @@ class Search:
     """Whether trial 0 is the recipe's own ``online``, which stays the winner unless it loses a `gblend.search.race`."""
     race_seeds: tuple[int, ...] = ()
     """Further seeds of that race."""
+    final_seeds: tuple[int, ...] = ()
+    """Seeds of the final comparison. Without any, nothing trains after the trials (`gblend.search.choice`)."""
     scales_paper_schedule: bool = True
     """Whether the final comparison scales the paper's super-epochs to the length of the run."""
     settings_version: int = VERSION
@@ -102,6 +111,11 @@ class Search:
             return self.modalities
         return resolve_modalities(read_dataset_info(self.data), config.modalities)
 
+    def scored_clips(self, config: TrainConfig) -> ClipIndex:
+        """Return the clips on which a trial with these settings is scored."""
+        (clips,) = without_test(load_run_data(self.data, config), self.data).splits.values()
+        return cast(StoredClipDataset, clips).index
+
     def epochs_of(self, trial_config: TrialConfig) -> int:
         """Return the epochs of a trial, which a space or a method may change."""
         return find_method(trial_config.method).configure(trial_config.config(self.recipe)).epochs
@@ -128,10 +142,16 @@ class SearchOptions:
     """Stops trials early (`gblend.search.schedulers`), or evolves them as a population (``pbt``)."""
     samples: int
     max_concurrent: int = 1
+    race_runs_at_once: int = 1
+    """Number of parallel runs with which the trials reserve time for the race."""
 
     def follows_best(self, search: Search) -> bool:
         """Return whether new trials take the optimizer settings of the best one (`gblend.search.near_recipe`)."""
         return search.starts_from_recipe and self.search == "random" and self.scheduler != "pbt"
+
+    def adopts_optimizer(self, search: Search, number: int) -> bool:
+        """Return whether `follows_best` applies to a trial. The first ones are always the same."""
+        return self.follows_best(search) and number >= UNCUT_TRIALS
 
 
 def search_options(
@@ -147,8 +167,6 @@ def require_usable_flags(
     max_concurrent: int | None,
     scheduler: str,
     search: str,
-    seed: int,
-    final_seeds: tuple[int, ...],
     config: TrainConfig,
     compute: ComputeConfig,
 ) -> None:
@@ -157,11 +175,6 @@ def require_usable_flags(
         raise InputError(f"--num-samples must be at least 1, got {num_samples}")
     if max_concurrent is not None and max_concurrent < 1:
         raise InputError(f"--max-concurrent must be at least 1, got {max_concurrent}")
-    if not final_seeds or seed in final_seeds or min(final_seeds) < 0:
-        raise InputError(
-            f"--final-seeds must be one or more seeds, none negative and none the seed of the search ({seed}), which "
-            f"chose the winner; got {' '.join(map(str, final_seeds)) or 'none'}"
-        )
     if config.later:
         raise InputError(
             "--later is not for a search; leave it out, or let --scheduler pbt change settings during training"
@@ -177,6 +190,15 @@ def require_usable_flags(
         raise InputError("--search optuna needs the package optuna; pip install 'gblend[tune]', or use another search")
     if compute.ingest == "ray":
         raise InputError("--ingest ray is not for a search: its trials leave no CPUs for reading clips; use torch")
+
+
+def require_final_seeds(final_seeds: tuple[int, ...], *, seed: int) -> None:
+    """Raise `InputError` unless the final comparison of a search with this seed can use these seeds."""
+    if not final_seeds or seed in final_seeds or min(final_seeds) < 0:
+        raise InputError(
+            f"--final-seeds must be one or more seeds, none negative and none the seed of the search ({seed}), which "
+            f"chose the winner; got {' '.join(map(str, final_seeds)) or 'none'}"
+        )
 
 
 def require_usable_settings(config: TrainConfig) -> None:

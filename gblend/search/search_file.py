@@ -22,7 +22,10 @@ from gblend.storage.files import exists
 LEAKS = "leaks"
 """Key of the notes on clips that a source run has trained on, if there are any."""
 
-NOT_CHOSEN = ("starts_from_recipe", "scales_paper_schedule", LEAKS)
+WARNINGS = "warnings"
+"""Key of the sentences on what limits the ranking of the trials, if there are any."""
+
+NOT_CHOSEN = ("starts_from_recipe", "scales_paper_schedule", LEAKS, WARNINGS)
 """Entries of ``search.json`` that no flag sets."""
 
 
@@ -55,6 +58,11 @@ def read_search(out: str) -> BegunSearch | None:
     named = {each.name: stored[each.name] for each in fields(BegunSearch) if each.name in stored}
     del stored["may_mix_metrics"]  # It follows from the version.
     return BegunSearch(settings=stored, **named)
+
+
+def stored_notes(stored: Mapping[str, Any]) -> list[str]:
+    """Return the notes in the contents of ``search.json``, which stay with the result."""
+    return [*stored.get(LEAKS, ()), *stored.get(WARNINGS, ())]
 
 
 def with_rules(search: Search) -> Search:

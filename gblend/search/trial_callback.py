@@ -5,21 +5,22 @@ Failures do not pass through Tune: to Tune, a failed trial just has no further r
 """
 
 import logging
+from collections.abc import Iterable
 from dataclasses import dataclass, field
 from typing import Any
 
 import ray
 from ray import tune
 
-from gblend.process.durations import LINE_EVERY_S, Step, Timer
 from gblend.runs.identity.same_work import code_checksums
 from gblend.scoring.head_metrics import metric_text
 from gblend.search.budget import Budget
-from gblend.search.near_recipe import UNCUT_TRIALS, with_optimizer_of
-from gblend.search.point_text import point_text
-from gblend.search.race import race_seconds
+from gblend.search.near_recipe import with_optimizer_of
+from gblend.search.point_text import method_text, point_text
+from gblend.search.race import entrants, race_seconds, with_margin
 from gblend.search.sampling import Sample
 from gblend.search.search_config import Search, SearchOptions
+from gblend.search.search_progress import SearchProgress
 from gblend.search.trial_files import (
     TRIALS_FILE,
     begin_trial,
@@ -49,8 +50,7 @@ class TrialCallback(tune.Callback):
     """Points of the trials by number. Optuna adds each before its trial starts."""
     budget: Budget
     options: SearchOptions
-    step: Step | None = None
-    """Called with finished epochs, epochs in total and a description. None: the log has lines about finished epochs."""
+    progress: SearchProgress
     pause_epoch: int | None = None
     """Epoch after which trials pause. None: they train to the end."""
     expected: set[int] = field(default_factory=set)
@@ -61,10 +61,6 @@ class TrialCallback(tune.Callback):
     """Trials for the workers, and the runs that they build on."""
     lengths: dict[int, int] = field(default_factory=dict)
     """Number of epochs of each trial that Tune has started, if nothing stops it."""
-    epochs: dict[int, int] = field(default_factory=dict)
-    """Number of epochs of each trial whose results Tune has."""
-    timer: Timer = field(default_factory=lambda: Timer(every_s=LINE_EVERY_S, since_s=-LINE_EVERY_S))
-    """Tells when the next line about a finished epoch is due. The first one is at once."""
 
     def __getstate__(self) -> dict[str, Any]:
         """Return nothing: Tune pickles its callbacks to restore a search, and ours continues from its own files."""
@@ -74,9 +70,10 @@ class TrialCallback(tune.Callback):
         """End the search if its time is over, or if no worker can start."""
         try:
             self.queue.check()
-            self.budget.reserved_s = race_seconds(
-                list(self.trials.values()), seeds=len(self.search.race_seeds), parallel_runs=self.options.max_concurrent
-            )
+            racing = entrants(list(self.trials.values()))
+            seeds = len(self.search.race_seeds)
+            race_s = race_seconds(racing, seeds=seeds, parallel_runs=self.options.race_runs_at_once)
+            self.budget.reserved_s = with_margin(race_s)
             if self.budget.is_over_for_trials:
                 raise TimeLimitError
         except Exception:
@@ -98,7 +95,7 @@ class TrialCallback(tune.Callback):
         search, directory = self.search, trial_directory(self.search.out, number)
         if load_trial(directory) is None:
             best = best_trial(self.trials.values())
-            if best is not None and self.options.follows_best(search) and number >= UNCUT_TRIALS:
+            if best is not None and self.options.adopts_optimizer(search, number):
                 known = [each.point for each in (*self.points.values(), *self.trials.values())]
                 self.points[number] = with_optimizer_of(
                     best.point, self.points[number], search.draw_trial, search.recipe, known=known
@@ -165,15 +162,13 @@ class TrialCallback(tune.Callback):
         ray.get(self.relay.end.remote(number, *self._results(trial)[-1:]))
 
     def on_trial_result(self, *, trial: Any, result: dict[str, Any], **_: Any) -> None:
-        """Log a finished epoch."""
-        self.epochs[trial_number(trial)] = result[EPOCH]
-        if self.step is not None:
-            self._show_progress()
-        elif not result[DECIDED] and self.timer.is_due():
-            logger.info(
-                f"trial {trial_number(trial)}: epoch {result[EPOCH]} of {self.lengths[trial_number(trial)]}, "
-                f"objective {result[OBJECTIVE]:.3f}"
-            )
+        """Count a finished epoch."""
+        number = trial_number(trial)
+        epoch = result[EPOCH]
+        if not result[DECIDED]:  # Otherwise it was trained before this start.
+            self.progress.epochs[number] = epoch
+            note = f"trial {number}: epoch {epoch} of {self.lengths[number]}, objective {result[OBJECTIVE]:.3f}"
+            self.progress.show(self.trials, note)
 
     def on_trial_complete(self, *, trial: Any, **_: Any) -> None:
         """Record a trial that has ended, or that the scheduler stops. Its worker goes on with another one."""
@@ -194,18 +189,8 @@ class TrialCallback(tune.Callback):
             self.trials[number] = trial
             write_trials(f"{self.search.out}/{TRIALS_FILE}", list(self.trials.values()))
             ended = sum(other.state != "running" for other in self.trials.values())
-            logger.info(f"[{ended}/{self.samples}] {trial_text(trial)}")
-            self._show_progress()
-
-    def _show_progress(self) -> None:
-        if self.step is None:
-            return
-        lengths = {number: self.lengths.get(number, self.search.recipe.epochs) for number in range(self.samples)}
-        ended = {number for number, trial in self.trials.items() if trial.state != "running"}
-        running_epochs = sum(count for number, count in self.epochs.items() if number not in ended)
-        text = f"{len(ended)} of {self.samples} trials have ended"
-        # A trial that was stopped early counts with all its epochs, because they need no more time.
-        self.step(sum(lengths.get(number, 0) for number in ended) + running_epochs, sum(lengths.values()), text)
+            logger.info(f"[{ended}/{self.samples}] {trial_text(trial)}{best_text(self.trials.values())}")
+            self.progress.show(self.trials)
 
 
 def trial_number(tune_trial: Any) -> int:
@@ -220,8 +205,14 @@ def trial_text(trial: Trial) -> str:
     if trial.last is None:
         return f"trial {trial.number} {trial.state}{reason}{drawn}"
     return (
-        f"trial {trial.number} {trial.state} after {trial.last.epoch} epochs: {trial.trial_config.method}, "
+        f"trial {trial.number} {trial.state} after {trial.last.epoch} epochs: {method_text(trial.trial_config)}, "
         f"{trial.split} {metric_text(trial.metric)} {trial.objective:.3f}, "
         f"{round(trial.branch_epochs, 1):g} branch epochs, "
         f"{trial.last.seconds:.0f} s{reason}{drawn}"
     )
+
+
+def best_text(trials: Iterable[Trial]) -> str:
+    """Return the end of a line that names the best finished trial; empty if there is none."""
+    best = best_trial(trials)
+    return "" if best is None else f"; best so far: trial {best.number}, {best.objective:.3f}"

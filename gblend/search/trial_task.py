@@ -24,6 +24,7 @@ from gblend.runs.plan import Plan, make_plan
 from gblend.runs.trainer import Trainer
 from gblend.schemas.features import fingerprint_of
 from gblend.scoring.head_metrics import metric_text
+from gblend.search.point_text import method_names
 from gblend.search.search_config import Search
 from gblend.search.trial_config import TrialConfig
 from gblend.search.trial_files import RUN_DIRECTORY, read_reached, trial_directory, write_reached
@@ -56,6 +57,8 @@ class TrialTask:
     """Handle of the `gblend.search.trial_relay.TrialRelay`."""
     group: str = ""
     """Directory of the search."""
+    method_names: Mapping[str, str] = field(default_factory=dict)
+    """See `Plan.method_names`."""
 
     @property
     def title(self) -> str:
@@ -80,7 +83,15 @@ class TrialTask:
     def work(self, process: WorkerProcess) -> "bool | NoObjectiveError":
         """Train the run, and return whether it is finished, or why it has no objective."""
         evaluator = TrialEvaluator(task=self)
-        plan = Plan(data=self.data, config=self.config, runs=(), test="hidden", label=self.title, group=self.group)
+        plan = Plan(
+            data=self.data,
+            config=self.config,
+            runs=(),
+            test="hidden",
+            label=self.title,
+            method_names=self.method_names,
+            group=self.group,
+        )
         runner = process.runner(plan, after_epoch=evaluator, objectives=evaluator.objectives, reports_progress=False)
         try:
             runner.run(self.run, self.directory, self.needed)
@@ -199,6 +210,7 @@ def add_trial(
             needed={head: f"{directory}/{spec.name}" for head, spec in needed.items()},
             pause_epoch=pause_epoch,
             relay=relay,
+            method_names=method_names(trial_config),
             group=search.out,
         )
     )

@@ -8,7 +8,7 @@ from statistics import fmean
 from gblend.methods import label_of_row
 from gblend.results.answers import what_narrows
 from gblend.results.comparison_table import comparison_tables
-from gblend.results.differences import Difference, Differences, scores_by
+from gblend.results.differences import Difference, Differences, scores_by, with_predictors
 from gblend.results.run_notes import has_diverged
 from gblend.results.stored_predictions import StoredPredictions
 from gblend.results.table import ComparisonTable, MethodRow
@@ -17,6 +17,7 @@ from gblend.runs.finished_runs import read_run
 from gblend.schemas.heads import FUSED, branches_of
 from gblend.schemas.run import BEST_HEAD, MEAN, STACK, RunResult
 from gblend.scoring.head_metrics import metric_text
+from gblend.search.choice import Choice
 from gblend.search.final_comparison import EQUAL, PAPER_SCHEDULE, RECIPE, UNSEARCHED, WINNER, paper_label
 from gblend.search.point_text import with_point
 from gblend.search.race import AS_GOOD, RECIPE_TRIAL
@@ -34,7 +35,7 @@ WITHOUT_SCHEDULE = (
 
 @dataclass(frozen=True, kw_only=True, slots=True)
 class FinalResult:
-    """The finished final comparison of a search."""
+    """The finished final comparison of a search, or that of its trials' models (`gblend.search.stored_models`)."""
 
     tables: tuple[ComparisonTable, ...]
     """That of all tasks first."""
@@ -44,6 +45,8 @@ class FinalResult:
     headline: str
     """The winner against no search."""
     facts: tuple[str, ...]
+    has_new_seeds: bool = True
+    """False if the rows are the models of trials."""
 
 
 def compare_rows(directories: Mapping[str, Sequence[str]]) -> FinalResult | None:
@@ -115,7 +118,7 @@ def better_predictors(results: Sequence[RunResult], differences: Differences, *,
 
     Both are looked for in the winner's models. The predictors of equal weights count too, because they need no search.
     """
-    runs = {row: [_with_predictors(run) for run in results if run.method == row] for row in (WINNER, RECIPE)}
+    runs = {row: [with_predictors(run) for run in results if run.method == row] for row in (WINNER, RECIPE)}
     winner = scores_by(attrgetter("primary"), runs[WINNER], split=split)
     predictors = (STACK, MEAN, BEST_HEAD, FUSED)
     modalities = [name for name in branches_of(runs[WINNER][0].heads) if name != FUSED]
@@ -130,12 +133,6 @@ def better_predictors(results: Sequence[RunResult], differences: Differences, *,
         if gain and gain.is_clear and gain.mean > 0:
             sentences.append(f"{subject.format(name)}: {with_interval(gain)}.")
     return sentences
-
-
-def _with_predictors(run: RunResult) -> RunResult:
-    """Add the scores of the predictors to those of the heads."""
-    predictors = {} if run.predictions is None else run.predictions.scores
-    return replace(run, scores={split: predictors.get(split, {}) | heads for split, heads in run.scores.items()})
 
 
 def _best_on_val(runs: Sequence[RunResult], names: Sequence[str]) -> str:
@@ -171,14 +168,20 @@ def _difference_text(difference: Difference) -> str:
 
 
 def _winner_text(selection: Selection) -> str:
-    winner, race = selection.winner, selection.race
+    winner = selection.winner
+    race = selection.race
+    choice = selection.choice
     scored = f"{metric_text(winner.metric)} on {winner.split}"
     if selection.keeps_recipe:
         why = "No trial has met the recipe's schedule on further seeds yet"
         if race is not None:
             why = f"No trial has a lead on {winner.split} with {seeds_text(len(race.seeds), 'seed')}"
+        elif choice is not None:
+            why = _why_recipe_stays(choice, split=winner.split)
         return f"{why}, so {BEST_FILE} is the recipe's own schedule (trial {winner.number})."
-    text = f"Trial {winner.number} is best: {with_point(winner.trial_config.method, winner.point)}"
+    text = f"Trial {winner.number} is best: {with_point(winner.trial_config, winner.point)}"
+    if choice is not None and choice.lead is not None:
+        return f"{text}, {decimal(winner.objective)} {scored}. It leads trial {RECIPE_TRIAL} by {_lead_text(choice)}."
     if race is None:
         unfinished = (
             "" if winner.state == "finished" else f", after {len(winner.reached)} epochs. No trial is finished yet"
@@ -188,13 +191,25 @@ def _winner_text(selection: Selection) -> str:
     return f"{text}, {decimal(race.mean(winner.number))} {scored} with {seeds_text(len(race.seeds), 'seed')}{against}."
 
 
+def _why_recipe_stays(choice: Choice, *, split: str) -> str:
+    if choice.best == RECIPE_TRIAL:
+        return f"No finished trial scores higher on {split} than trial {RECIPE_TRIAL}"
+    if choice.standard_error is None:
+        return f"The lead of trial {choice.best} on {split} has no standard error, which needs several groups of clips"
+    return f"Trial {choice.best} leads on {split} by only {_lead_text(choice)}"
+
+
+def _lead_text(choice: Choice) -> str:
+    return f"{decimal(choice.lead)}, with a standard error of {decimal(choice.standard_error)}"
+
+
 def _cheapest_text(selection: Selection) -> str:
     winner, cheapest, race = selection.winner, selection.cheapest, selection.race
     if cheapest == winner:
         return f"No cheaper schedule has proved as good, so {CHEAPEST_FILE} has the winner, too."
     return (
         f"The cheapest schedule that is as good is trial {cheapest.number}, in {CHEAPEST_FILE}: "
-        f"{with_point(cheapest.trial_config.method, cheapest.point)}, {cheapest.branch_epochs:.4g} branch epochs "
+        f"{with_point(cheapest.trial_config, cheapest.point)}, {cheapest.branch_epochs:.4g} branch epochs "
         f"instead of {winner.branch_epochs:.4g}, and at most {AS_GOOD} lower on {winner.split} with "
         f"{seeds_text(len(race.seeds) if race else 1, 'seed')}."
     )

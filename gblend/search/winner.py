@@ -5,6 +5,7 @@ from dataclasses import dataclass
 from typing import Any
 
 from gblend.errors import InputError
+from gblend.search.choice import Choice, recipe_trial
 from gblend.search.final_comparison import WINNER
 from gblend.search.race import RECIPE_TRIAL, Race, cheapest_as_good
 from gblend.search.search_file import read_search
@@ -26,26 +27,41 @@ class Selection:
     """None if the search has none, or has not finished one."""
     keeps_recipe: bool
     """Whether the winner is the recipe's own schedule."""
+    choice: Choice | None = None
+    """What has decided in place of a race."""
+    baseline: Trial | None = None
+    """The recipe's trial, if the search has one and has finished it."""
 
 
-def select(trials: Sequence[Trial], race: Race | None, *, starts_from_recipe: bool) -> Selection | None:
-    """Choose the winner. The recipe's schedule stays until it loses a race. None if no trial has a score."""
+def select(
+    trials: Sequence[Trial], race: Race | None, *, starts_from_recipe: bool, choice: Choice | None = None
+) -> Selection | None:
+    """Choose the winner. The recipe's schedule stays until it loses a race or a choice. None without any score."""
     scored = {trial.number: trial for trial in trials if trial.reached and trial.state != "failed"}
-    winner = scored.get(RECIPE_TRIAL if race is None else race.winner) if starts_from_recipe else None
+    decision = race or choice
+    winner = scored.get(RECIPE_TRIAL if decision is None else decision.winner) if starts_from_recipe else None
     if (winner := winner or best_so_far(trials)) is None:
         return None
     return Selection(
         winner=winner,
-        cheapest=winner if starts_from_recipe and race is None else cheapest_as_good(trials, winner, race),
+        cheapest=winner if starts_from_recipe and decision is None else cheapest_as_good(trials, winner, race),
         race=race,
         keeps_recipe=starts_from_recipe and winner.number == RECIPE_TRIAL,
+        choice=choice,
+        baseline=recipe_trial(trials) if starts_from_recipe else None,
     )
 
 
 def read_selection(out: str, trials: Sequence[Trial]) -> Selection | None:
     """Return `select` for the search in a directory."""
     begun = read_search(out)
-    return select(trials, read_race(out), starts_from_recipe=begun is not None and begun.starts_from_recipe)
+    stored = read_about(out).get("choice")
+    return select(
+        trials,
+        read_race(out),
+        starts_from_recipe=begun is not None and begun.starts_from_recipe,
+        choice=Choice(**stored) if stored else None,
+    )
 
 
 def read_race(out: str) -> Race | None:

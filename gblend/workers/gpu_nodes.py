@@ -14,7 +14,14 @@ from gblend.process.durations import LINE_EVERY_S
 from gblend.process.machine_limits import can_add_nodes, is_on_cluster
 from gblend.process.reservation import own_reservation
 from gblend.workers.gpu_choice import Gpu
-from gblend.workers.placement import Resources, accelerator_of, count_fitting_workers, require_accelerator, this_machine
+from gblend.workers.placement import (
+    Resources,
+    accelerator_of,
+    count_fitting_workers,
+    require_accelerator,
+    require_gpu_limit,
+    this_machine,
+)
 from gblend.workers.session import connect
 
 logger = logging.getLogger(__name__)
@@ -85,6 +92,8 @@ def _nodes(compute: ComputeConfig) -> Iterator[dict[str, Resources]]:
         return
     import ray
 
+    from gblend.workers.resources import most_gpus
+
     def alive() -> dict[str, Resources]:
         return {node["NodeID"]: own_reservation().left_of(node) for node in ray.nodes() if node["Alive"]}
 
@@ -98,6 +107,7 @@ def _nodes(compute: ComputeConfig) -> Iterator[dict[str, Resources]]:
             require_accelerator(alive().values(), compute)
             yield _require_gpus(suitable(), compute, f"the cluster has {{:g}}{of_type}{own_reservation().remark}")
             return
+        require_gpu_limit(most_gpus(), compute)  # Before a node is paid for.
         while not suitable():
             request = ray.remote(num_cpus=0, num_gpus=1, resources=accelerator_of(compute))(lambda: None).remote()
             logger.info(line := f"waiting for the autoscaler to add the first node with a GPU{of_type}")

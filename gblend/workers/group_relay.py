@@ -18,6 +18,7 @@ class GroupRelay:
         self._placement_group: Any = None
         self._mismatch: str | None = None
         self._has_workers = False
+        self._starts = 0
         self._end: str | None = None
         self._changed = threading.Condition()
 
@@ -31,7 +32,10 @@ class GroupRelay:
     def place(self, placement_group: Any) -> None:
         """Keep the placement group of new workers, and end the attempt of the former ones."""
         with self._changed:
-            self._placement_group, self._task, self._has_workers = placement_group, None, False
+            self._placement_group = placement_group
+            self._task = None
+            self._has_workers = False
+            self._starts += 1
             self._changed.notify_all()
 
     def placement_group(self) -> Any:
@@ -66,9 +70,11 @@ class GroupRelay:
         """Return the task of the group to one of its workers, as soon as there is one. None: there are no more."""
         with self._changed:
             self._has_workers = True
+            start = self._starts
             self._changed.notify_all()
-            self._changed.wait_for(lambda: self._task is not None or self._end is not None)
-            return None if self._end is not None else self._task
+            # Ray does not end the call of a dead worker. Unless it returns, the new workers take the last threads.
+            self._changed.wait_for(lambda: self._task is not None or self._end is not None or self._starts != start)
+            return self._task if self._end is None and self._starts == start else None
 
     def finish(self, task: list[Any], result: bytes) -> None:
         """Take the result of a task from the first worker, unless that has been replaced."""

@@ -121,6 +121,50 @@ def runs_at_once(nodes: Iterable[Resources], compute: ComputeConfig, plans: Sequ
     )
 
 
+def runs_on_added_nodes(
+    nodes: Sequence[Resources], compute: ComputeConfig, plans: Sequence[Plan], *, wanted: int, gpus: float | None
+) -> int:
+    """Return how many of ``wanted`` parallel runs to ask an autoscaler for. ``gpus`` is its limit, if that is known.
+
+    None are asked for if the user has set the number of runs, or if memory limits it. Ray reserves no memory for a
+    worker, so it would put the further ones on the ``nodes`` whose memory is already used up.
+    """
+    worker = resources_of(compute)
+    memory_bytes = max(plan.memory_bytes for plan in plans)
+    with_memory = {**worker, "memory": float(memory_bytes)} if memory_bytes else worker
+    in_memory = count_fitting_workers(without_clips(nodes, compute, plans), with_memory)
+    if compute.parallel_runs is not None or in_memory < count_fitting_workers(nodes, worker):
+        return 0
+    most = wanted
+    if gpus is not None and compute.gpus_per_worker > 0:
+        most = _workers_on_gpus(gpus, compute) // compute.world_size
+    return min(wanted, most, sum(plan.pending for plan in plans))
+
+
+def _workers_on_gpus(gpus: float, compute: ComputeConfig) -> int:
+    return count_fitting_workers([{"GPU": gpus}], {"GPU": compute.gpus_per_worker})
+
+
+def require_gpu_limit(gpus: float | None, compute: ComputeConfig) -> None:
+    """Raise `InputError` if a run needs more than the ``gpus`` that an autoscaler may provide. None: they are unknown.
+
+    >>> require_gpu_limit(4, ComputeConfig(workers=8, gpus_per_worker=1.0))
+    Traceback (most recent call last):
+    ...
+    gblend.errors.InputError: a run needs 8 GPUs, and the autoscaler may grow the cluster to 4; use --gpus 4, or raise
+    max_workers of a node type with GPUs in the file of `ray up`
+    """
+    fewest = compute.min_workers or compute.world_size
+    if gpus is None or compute.gpus_per_worker == 0 or _workers_on_gpus(gpus, compute) >= fewest:
+        return
+    needed = fewest * compute.gpus_per_worker
+    remedy = f"use --gpus {gpus:g}" if gpus else "train on CPUs"
+    raise InputError(
+        f"a run needs {needed:g} GPU{'s' if needed > 1 else ''}, and the autoscaler may grow the cluster to {gpus:g}; "
+        f"{remedy}, or raise max_workers of a node type with GPUs in the file of `ray up`"
+    )
+
+
 def without_clips(nodes: Iterable[Resources], compute: ComputeConfig, plans: Sequence[Plan]) -> list[Resources]:
     """Return the nodes with their memory reduced by the cached clips of these runs, on nodes where all clips fit."""
     needed = max(plan.clips_bytes for plan in plans)

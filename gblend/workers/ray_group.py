@@ -85,6 +85,7 @@ class RayGroup:
         return with_restarts(attempt, task=task, restarts=restarts, is_stopped=lambda: self._stopped, kinds=kinds)
 
     def _start(self) -> None:
+        self._listener.request(self._name)
         # Every worker may wait for a task, in a thread of the actor, and so may this process.
         self._relay, self._failure = start_on_this_node(GroupRelay, threads=self._compute.world_size + 4), None
         fitting = threading.Thread(target=self._fit, args=(self._relay,), daemon=True)
@@ -133,7 +134,7 @@ class RayGroup:
             if controller is not None:
                 ray.get(controller.abort.remote())  # As Ray Train does after Ctrl-C. The controller ends with an error.
         self._fitting.join(STOP_TIMEOUT_S)
-        self._listener.hear(Presence(worker=self._name, is_here=False))
+        self._listener.release(self._name)
 
     def _fit(self, relay: Any) -> None:
         """Run Ray Train until the group ends, and tell those who wait for it why."""
@@ -144,7 +145,7 @@ class RayGroup:
             self._failure = task_error(error)
             self._failure.__cause__ = RuntimeError("".join(traceback.format_exception(error)))
             traceback.clear_frames(error.__traceback__)
-        self._listener.hear(Presence(worker=self._name, is_here=False))
+        self._listener.release(self._name)
         with suppress(RayError):
             # Ray Train 2.60 keeps it until the job ends if the workers fail to start, as in `init_process_group`.
             if (placement_group := cast(Any, ray.get(relay.placement_group.remote()))) is not None:
@@ -174,6 +175,7 @@ class RayGroup:
                 callbacks=[
                     cast(Any, _SendController(relay)),
                     *([cast(Any, _CheckNodes(relay, expect_worker(compute)))] if self._checks_start else []),
+                    *([cast(Any, _ReportAbsence(log, self._name))] if self._checks_start else []),
                     *([_ReportFailures(log, self._name)] if compute.restarts else []),
                 ],
             ),
@@ -272,6 +274,17 @@ class _CheckNodes(internals.WorkerGroupCallback):
 
 def _import_worker() -> None:
     """To unpickle this function, a node has to import all that a worker needs."""
+
+
+class _ReportAbsence(internals.WorkerGroupCallback):
+    """Reports that a group has no workers. If Ray Train replaces them by itself, nothing else tells the driver."""
+
+    def __init__(self, log: WorkerLog, name: str) -> None:
+        self.log = log
+        self.name = name
+
+    def after_worker_group_shutdown(self, worker_group_context: Any) -> None:
+        self.log.put(Presence(worker=self.name, is_here=False))
 
 
 class _ReportFailures(ray.train.UserCallback):

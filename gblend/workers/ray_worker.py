@@ -47,6 +47,7 @@ class RayWorker:
         return with_restarts(attempt, task=task, restarts=self._compute.restarts, is_stopped=lambda: self._stopped)
 
     def _start(self) -> None:
+        self._listener.request(self._name)
         named = type(WorkerActor.__name__, (Checked,), {"__module__": Checked.__module__})  # For Ray's dashboard.
         self._actor = (
             ray.remote(named)
@@ -79,7 +80,7 @@ class RayWorker:
         except RayError as error:
             actor, self._actor = self._actor, None
             ray.kill(actor)
-            self._listener.hear(Presence(worker=self._name, is_here=False))
+            self._listener.release(self._name)
             raise task_error(error) from error
 
     def request_stop(self) -> None:
@@ -92,7 +93,7 @@ class RayWorker:
         self._stopped, actor = True, self._actor
         if actor is not None:
             ray.kill(actor)
-            self._listener.hear(Presence(worker=self._name, is_here=False))
+            self._listener.release(self._name)
 
 
 class WorkerActor:

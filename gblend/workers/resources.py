@@ -1,7 +1,7 @@
 """The resources of the running Ray cluster, and checks that the workers can ever fit on it.
 
-Ray waits for ever, without a message, for workers that no node can hold. If the cluster cannot grow, these checks
-raise an error before anything waits.
+Ray waits for ever, without a message, for workers that no node can hold. If the cluster cannot grow, or not far
+enough, these checks raise an error before anything waits.
 """
 
 import logging
@@ -11,17 +11,21 @@ import ray
 
 from gblend.config import ComputeConfig
 from gblend.errors import InputError
-from gblend.process.machine_limits import can_add_nodes
+from gblend.process.machine_limits import can_add_nodes, read_node_limits
 from gblend.process.reservation import own_reservation
+from gblend.runs.plan import Plan
 from gblend.workers.in_trial import nodes_beside_trials, trial_bundles
 from gblend.workers.placement import (
     Resources,
     amounts_text,
     count_fitting_workers,
+    require_gpu_limit,
     require_group_beside,
     require_readers,
     require_workers,
     resources_of,
+    runs_at_once,
+    runs_on_added_nodes,
 )
 
 logger = logging.getLogger(__name__)
@@ -53,17 +57,42 @@ def free_nodes() -> Sequence[Resources]:
     return nodes
 
 
-def wait_text(compute: ComputeConfig) -> str:
-    """Return a log line with the reason why a run has no workers yet."""
-    worker, nodes, fewest = resources_of(compute), cluster_nodes(), compute.min_workers or compute.world_size
-    if (room := count_fitting_workers(nodes, worker)) < fewest:
+def wait_text(compute: ComputeConfig, waiting: int = 1, started: int = 0) -> str:
+    """Return a log line with the reason why some groups of workers are ``waiting``, beside those that have started."""
+    worker = resources_of(compute)
+    nodes = cluster_nodes()
+    fewest = compute.min_workers or compute.world_size
+    room = count_fitting_workers(nodes, worker)
+    if room < fewest * (started + 1):
         remedy = "the autoscaler has to add nodes" if can_add_nodes() else "add a node with `ray start --address`"
         reason = f"the cluster has room for {room}, so {remedy}"
     else:
         free, names = ray.available_resources(), [name for name in ("CPU", "GPU") if name in worker]
         amounts = (f"{free.get(name, 0):g} of {sum(node.get(name, 0) for node in nodes):g} {name}s" for name in names)
         reason = f"they are starting, or other jobs use the cluster ({' and '.join(amounts)} are free)"
-    return f"no workers yet: a run needs {fewest} with {amounts_text(worker)} each; {reason}{own_reservation().remark}"
+    which = f" for {waiting} of {waiting + started} parallel runs" if started else ""
+    need = f"a run needs {fewest} with {amounts_text(worker)} each"
+    return f"no workers yet{which}: {need}; {reason}{own_reservation().remark}"
+
+
+def most_gpus() -> float | None:
+    """Return the GPUs of a cluster of ``ray up`` at its largest size; None if that is unknown.
+
+    Nodes may have joined beside those of the autoscaler, so it is at least the present number.
+    """
+    limits = read_node_limits()
+    return None if limits is None else max(limits.gpus, sum(node.get("GPU", 0.0) for node in cluster_nodes()))
+
+
+def count_runs_at_once(
+    nodes: Sequence[Resources], compute: ComputeConfig, plans: Sequence[Plan], *, requested_runs: int | None
+) -> tuple[int, str | None]:
+    """Return `runs_at_once` on these nodes, or more if an autoscaler can add the nodes for ``requested_runs``."""
+    count, hint = runs_at_once(nodes, compute, plans)
+    if requested_runs and can_add_nodes():
+        added = runs_on_added_nodes(cluster_nodes(), compute, plans, wanted=requested_runs, gpus=most_gpus())
+        count = max(count, added)
+    return count, hint
 
 
 def this_node() -> Resources:
@@ -79,6 +108,7 @@ def require_room(compute: ComputeConfig, *, spread: bool) -> None:
     """
     is_beside_trial = compute.world_size > 1 and bool(trial_bundles())
     if can_add_nodes():
+        require_gpu_limit(most_gpus(), compute)
         if is_beside_trial:
             logger.warning(
                 "note: workers start beside the trials of Ray Tune, and wait if those fill all nodes that the "

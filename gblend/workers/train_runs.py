@@ -38,6 +38,7 @@ from gblend.storage.job_log import save_log
 from gblend.storage.shared_memory import memory_limit
 from gblend.workers.local_worker import LocalWorker
 from gblend.workers.placement import (
+    Resources,
     clips_in_memory_text,
     idle_gpus,
     require_torch_ingest,
@@ -66,10 +67,14 @@ def train_plans(
     storage: str,
     deadline_s: float | None = None,
     after_epoch: Callable[[Trainer], object] | None = None,
+    requested_runs: int | None = None,
+    report: Report | None = None,
 ) -> None:
     """Train the unfinished runs of several plans. Without any, no process is started.
 
-    Workers are stopped at ``deadline_s`` (`RunQueue.wait`). `Runner.after_epoch` needs ``compute.in_process``.
+    Workers are stopped at ``deadline_s`` (`RunQueue.wait`). `Runner.after_epoch` needs ``compute.in_process``. An
+    autoscaler is asked for the nodes of ``requested_runs`` parallel runs. ``report`` gets the progress, if the runs are
+    a part of a longer job that shows its own.
     """
     delete_ray_directories(storage)  # A driver that was killed may have left some.
     if compute.in_process:
@@ -90,15 +95,44 @@ def train_plans(
     if compute.in_process:
         train_in_process(plans, compute, after_epoch)
         return
-    with progress("train", "branch epochs", total=cost) as bar:
+    with progress("train", "branch epochs", total=cost, is_shown=report is None) as bar:
+        report = report or bar.report
         try:
             if can_train_here(plans, compute):
-                train_here(plans, compute, report=bar.report, deadline_s=deadline_s)
+                train_here(plans, compute, report=report, deadline_s=deadline_s)
             else:
                 with connect():
-                    train_on_cluster(plans, compute, storage=storage, report=bar.report, deadline_s=deadline_s)
+                    train_on_cluster(
+                        plans,
+                        compute,
+                        storage=storage,
+                        report=report,
+                        deadline_s=deadline_s,
+                        requested_runs=requested_runs,
+                    )
         except RuntimeError as error:
             raise JobError(f"training failed: {error}") from error
+
+
+def count_parallel_runs(plans: Sequence[Plan], compute: ComputeConfig, *, requested_runs: int | None) -> int:
+    """Return how many runs `train_plans` would train at once if no other job used the cluster. It starts no node."""
+    if _trains_alone(compute):
+        return 1
+    if not is_on_cluster():
+        return runs_at_once([_local_node(compute)], compute, plans)[0]
+    from gblend.workers.resources import cluster_nodes, count_runs_at_once  # Importing Ray takes a second.
+
+    with connect():
+        return count_runs_at_once(cluster_nodes(), compute, plans, requested_runs=requested_runs)[0]
+
+
+def _trains_alone(compute: ComputeConfig) -> bool:
+    """Ray Data uses all CPUs that one run leaves free, and the size of an elastic group follows from the free room."""
+    return compute.ingest == "ray" or compute.min_workers not in (None, compute.world_size)
+
+
+def _local_node(compute: ComputeConfig) -> Resources:
+    return {**this_machine(), "clips": float(memory_limit(compute.memory_bytes))}
 
 
 def _check_loaded_code(plans: Sequence[Plan]) -> None:
@@ -170,7 +204,7 @@ def train_here(
 
 def local_workers(plans: Sequence[Plan], compute: ComputeConfig) -> list[LocalWorker]:
     """Return the workers that this machine has room for. They have not started."""
-    machine = {**this_machine(), "clips": float(memory_limit(compute.memory_bytes))}
+    machine = _local_node(compute)
     require_workers([machine], compute)
     count, hint = runs_at_once([machine], compute, plans)
     if compute.gpus_per_worker > 0 and count > machine["GPU"] * workers_per_gpu(compute):
@@ -192,15 +226,16 @@ def train_on_cluster(
     storage: str,
     report: Report = lambda *_: None,
     deadline_s: float | None = None,
+    requested_runs: int | None = None,
 ) -> None:
     """Train all unfinished runs on a Ray cluster, as `train_here` does. The plans are on the same data."""
-    with cluster_workers(plans, compute, storage=storage) as (workers, submit_probes):
+    with cluster_workers(plans, compute, storage=storage, requested_runs=requested_runs) as (workers, submit_probes):
         train_on_workers(plans, workers, report=report, submit_probes=submit_probes, deadline_s=deadline_s)
 
 
 @contextmanager
 def cluster_workers(
-    plans: Sequence[Plan], compute: ComputeConfig, *, storage: str
+    plans: Sequence[Plan], compute: ComputeConfig, *, storage: str, requested_runs: int | None = None
 ) -> Iterator[tuple[Sequence[Worker], SubmitProbes | None]]:
     """Yield workers that have not started, and the function that starts ``spread`` probes if there are any.
 
@@ -211,7 +246,7 @@ def cluster_workers(
     # Only here, because importing Ray takes a second.
     from gblend.workers.probe_service import serve_probes
     from gblend.workers.ray_group import make_ray_workers
-    from gblend.workers.resources import cluster_nodes, free_nodes, require_room
+    from gblend.workers.resources import cluster_nodes, count_runs_at_once, free_nodes, require_room
     from gblend.workers.worker_log import listen_to_workers
 
     compute = replace(compute, workers=max(each.workers for each in plans))
@@ -227,10 +262,8 @@ def cluster_workers(
     nodes = free_nodes()
     for line in filter(None, (idle_gpus(cluster_nodes(), compute), clips_in_memory_text(nodes, compute, plans))):
         logger.info(line)
-    count, hint = runs_at_once(nodes, compute, plans)
-    # `spread` probes and Ray Data use all that one run leaves free. The size of an elastic group follows from the free
-    # room, so there is one such group.
-    if spread or compute.ingest == "ray" or compute.min_workers not in (None, compute.world_size):
+    count, hint = count_runs_at_once(nodes, compute, plans, requested_runs=requested_runs)
+    if spread or _trains_alone(compute):  # `spread` probes use all that one run leaves free.
         count, hint = 1, None
     if hint is not None:
         logger.info(hint)
@@ -292,7 +325,8 @@ class RunsReport:
         """Show the scores of a finished run."""
         with self._lock:
             self.finished += 1
-            text = with_label(self.runs[index].plan.label, result_text(result))
+            plan = self.runs[index].plan
+            text = with_label(plan.label, result_text(replace(result, method=plan.shown_method(result.method))))
             logger.info(f"[{self.finished}/{len(self.runs)}] {text}")
             self._end(index)
 

@@ -109,6 +109,7 @@ class WorkerProcess:
             step=self.report if reports_progress else None,
             after_epoch=(lambda trainer: [call(trainer) for call in callbacks]) if callbacks else None,
             label=plan.label,
+            method_names=plan.method_names,
             logs_scores=True,
             group=plan.group,
             objectives=objectives,
@@ -238,7 +239,7 @@ class TrainRun:
     @property
     def title(self) -> str:
         """Name in messages."""
-        return with_label(self.plan.label, f"{self.run.spec.method} seed {self.run.spec.seed}")
+        return with_label(self.plan.label, f"{self.plan.shown_method(self.run.spec.method)} seed {self.run.spec.seed}")
 
     @property
     def directory(self) -> str:

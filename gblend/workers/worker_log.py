@@ -124,7 +124,7 @@ def _on_this_node() -> dict[str, Any]:
 
 @dataclass(frozen=True, kw_only=True, slots=True)
 class Presence:
-    """Sent when a worker has started, and when it was lost and a new one must start."""
+    """Sent when a worker has started, and when Ray Train has ended its processes to start new ones."""
 
     worker: str
     is_here: bool
@@ -180,11 +180,14 @@ class WorkerLog:
 class Listener:
     """The driver's end of the queue: passes on lines and progress, and reports a long wait for workers."""
 
-    waits: Callable[[], str]
-    """Returns the line to log now and then while there are no workers."""
+    waits: Callable[[int, int], str]
+    """Returns the line to log now and then, given the numbers of waiting and of started workers."""
     log: WorkerLog
     clock: Callable[[], float] = time.monotonic
+    requested: set[str] = field(default_factory=set)
+    """Workers that the driver has asked the cluster for, and still wants."""
     workers: set[str] = field(default_factory=set)
+    """Workers that have started."""
     reports: dict[int, Report] = field(default_factory=dict)
     """Functions that are called with the progress of a task, by its number."""
     datasets: KnownDatasets = field(default_factory=dict)
@@ -210,11 +213,20 @@ class Listener:
         if self._stop_request is None:
             self._stop_request = ray.remote(_StopRequest).options(name=self.log.stop_name, num_cpus=0).remote()
 
+    def request(self, worker: str) -> None:
+        """Count a worker as waiting until it reports its `Presence`."""
+        self.workers.discard(worker)
+        self.requested.add(worker)
+
+    def release(self, worker: str) -> None:
+        """Forget a worker that has ended or was lost."""
+        self.requested.discard(worker)
+        self.workers.discard(worker)
+
     def hear(self, message: object) -> None:
         """Handle a message."""
         if isinstance(message, Presence):
             (self.workers.add if message.is_here else self.workers.discard)(message.worker)
-            self.timer.restart()
         elif isinstance(message, TaskProgress):
             self.reports.get(message.task, lambda *_: None)(message.share, message.note)
         elif isinstance(message, Output):
@@ -222,13 +234,13 @@ class Listener:
         else:
             logger.info(str(message))
 
-    def hear_nothing(self) -> None:
-        """Log the wait for workers if a line is due.
-
-        Ray waits for ever, and without a message.
-        """
-        if not self.workers and self.timer.is_due():
-            logger.info(self.waits())
+    def log_wait(self) -> None:
+        """Log that some workers wait for nodes, if a line is due. Ray waits for ever, and without a message."""
+        waiting = self.requested - self.workers
+        if not waiting:
+            self.timer.restart()
+        elif self.timer.is_due():
+            logger.info(self.waits(len(waiting), len(self.requested & self.workers)))
 
 
 class _StopRequest:
@@ -247,9 +259,9 @@ def listen_to_workers(compute: ComputeConfig) -> Iterator[Listener]:
     def forward() -> None:
         while not done.is_set() or not queue.empty():
             try:
-                listener.hear(queue.get(timeout=POLL_S))
-            except Empty:
-                listener.hear_nothing()
+                with suppress(Empty):
+                    listener.hear(queue.get(timeout=POLL_S))
+                listener.log_wait()
             except RayError as error:
                 if is_stop_requested():  # The signal has ended the cluster, too, so no worker will save.
                     exit_after(LOST_CLUSTER_S)

@@ -7,8 +7,8 @@ import numpy as np
 import pandas as pd
 import pytest
 
+from gblend.api.search_request import open_search
 from gblend.api.settings.resolve import resolve_config
-from gblend.api.tuning import open_search
 from gblend.config import ComputeConfig
 from gblend.data.run_data import load_run_data
 from gblend.jobs.cli import main

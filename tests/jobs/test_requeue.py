@@ -16,7 +16,7 @@ from pathlib import Path
 import pytest
 
 import gblend
-from gblend.api.tuning import identifying_settings, open_search
+from gblend.api.search_request import identifying_settings, open_search
 from gblend.config import ComputeConfig
 from gblend.config.settings import flatten_settings
 from gblend.errors import InputError

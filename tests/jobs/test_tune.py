@@ -12,7 +12,7 @@ import ray
 from ray.tune.schedulers import FIFOScheduler, TrialScheduler
 
 from benchmarks.shared.processes import descendants
-from gblend.api.tuning import identifying_settings, open_search
+from gblend.api.search_request import identifying_settings, open_search
 from gblend.config import EncodersConfig
 from gblend.data.run_data import load_run_data, without_test
 from gblend.jobs.cli import main

@@ -22,8 +22,10 @@ from gblend.search.trial_results import TrialEpoch
 def train_trials_here(monkeypatch: pytest.MonkeyPatch) -> None:
     """Replace Ray Tune. Everything before and after the trials stays as it is. Mark the test ``in_process``."""
 
-    def run_trials(search, options, identity, *_, **__):
-        write_search(search.out, identity, search.checksums)
+    def run_trials(prepared, _budget):
+        search = prepared.search
+        options = prepared.options
+        write_search(search.out, prepared.identity, search.checksums)
         for number, sample in enumerate(draw_points(search, options)):
             if load_trial(directory := trial_directory(search.out, number)) is not None:
                 continue

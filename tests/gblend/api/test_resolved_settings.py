@@ -194,7 +194,7 @@ def test_gpus_choose_again_for_a_search_from_a_run(data, plan, gpus, monkeypatch
 
     plan("--seeds 0 --gpus 2")
     monkeypatch.setattr("gblend.api.settings.gpus.find_gpus", lambda _: [T4])
-    monkeypatch.setattr("gblend.api.tuning.open_search", stop)
+    monkeypatch.setattr("gblend.api.search_request.open_search", stop)
     with pytest.raises(KeyboardInterrupt) as stopped:
         gb.tune(data, "out/runs/equal-s0", out="search", compute=gb.ComputeConfig(gpus=1))
     assert stopped.value.args == ("fp32", "local")
@@ -203,7 +203,7 @@ def test_gpus_choose_again_for_a_search_from_a_run(data, plan, gpus, monkeypatch
 @pytest.mark.release
 def test_a_schedule_has_the_users_choices_and_not_those_of_the_gpus(data, gpus, tmp_path, ray_session, monkeypatch):
     monkeypatch.setattr("gblend.api.settings.gpus.find_gpus", lambda _: gpus)
-    monkeypatch.setattr("gblend.api.tuning.with_gpu_resources", lambda *_: gb.ComputeConfig())
+    monkeypatch.setattr("gblend.api.search_request.with_gpu_resources", lambda *_: gb.ComputeConfig())
     flags = "--input.frames 2 --epochs 1 --num-samples 1 --final-seeds 1 --gpus 1 --precision fp32"
     for _ in range(2):
         assert main(f"tune demo --data {data} --out {tmp_path} {flags}".split()) == 0

@@ -12,7 +12,8 @@ from gblend.config import ComputeConfig
 from gblend.errors import JobError
 from gblend.process.durations import Report
 from gblend.runs.plan import Plan
-from gblend.search.run_search import max_parallel_trials, run_search
+from gblend.search.parallel_trials import max_parallel_trials
+from gblend.search.run_search import run_search
 from gblend.search.sampling import random_points
 from gblend.search.search_config import SearchOptions
 from gblend.search.trial_files import (
@@ -139,8 +140,18 @@ def test_the_number_of_parallel_trials_follows_from_the_cluster():
     assert explanation == (
         "4 trials side by side: the cluster has room for 1 workers of 2 CPU, and a trial has 2 (as asked for)"
     )
-    with pytest.raises(ValueError, match="not one trial can run; use fewer --workers, or --max-concurrent"):
-        max_parallel_trials([{"CPU": 2.0}], two_workers, None)
+    assert max_parallel_trials([{"CPU": 0.0}], two_workers, None)[0] == 1, "an autoscaler adds its nodes"
+
+
+@pytest.mark.parametrize(
+    ("workers", "asked", "head_gb", "count"),
+    [(2, None, 7.0, 7), (2, None, 0.5, 1), (2, None, 64.0, 24), (2, 12, 7.0, 12), (1, None, 7.0, 46)],
+)
+def test_the_default_number_of_parallel_trials_fits_the_memory_of_the_head(workers, asked, head_gb, count):
+    nodes = [{"CPU": 16.0}] * 3
+    found, why = max_parallel_trials(nodes, ComputeConfig(workers=workers), asked, head_bytes=int(head_gb * 1e9))
+    assert found == count
+    assert ("on the head node" in why) == (count not in (12, 24))
 
 
 def test_parallel_trials_obey_parallel_runs_and_memory():

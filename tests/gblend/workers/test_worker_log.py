@@ -28,13 +28,15 @@ def clock() -> Clock:
 @pytest.fixture
 def listener(lines, clock) -> Listener:
     log = WorkerLog.__new__(WorkerLog)  # No test here sends anything.
-    return Listener(waits=lambda: "no workers yet", log=log, clock=clock)
+    listener = Listener(waits=lambda waiting, started: f"{waiting} waiting, {started} started", log=log, clock=clock)
+    listener.request("a")
+    return listener
 
 
 def pass_time(listener: Listener, clock: Clock, intervals: float) -> None:
     for _ in range(round(intervals * LINE_EVERY_S / 0.5)):
         clock.now_s += 0.5
-        listener.hear_nothing()
+        listener.log_wait()
 
 
 def test_lines_are_passed_on(listener, lines):
@@ -54,7 +56,7 @@ def test_wait_for_workers_is_reported_now_and_then(listener, clock, lines):
     pass_time(listener, clock, 0.9)
     assert lines == []
     pass_time(listener, clock, 2.2)
-    assert lines == ["no workers yet"] * 3
+    assert lines == ["1 waiting, 0 started"] * 3
 
 
 def test_nothing_is_reported_while_workers_run_without_output(listener, clock, lines):
@@ -69,13 +71,16 @@ def test_wait_is_reported_again_after_workers_are_lost(listener, clock, lines):
     listener.hear("worker 1 failed: killed")
     listener.hear(LOST)
     pass_time(listener, clock, 1.5)
-    assert lines == ["worker 1 failed: killed", "no workers yet"]
+    assert lines == ["worker 1 failed: killed", "1 waiting, 0 started"]
 
 
-def test_the_wait_ends_when_one_of_several_workers_is_left(listener, clock, lines):
-    for worker in ("a", "b"):
-        listener.hear(Presence(worker=worker, is_here=True))
-    listener.hear(LOST)
+def test_a_group_that_waits_beside_one_that_trains_is_reported_until_it_is_given_up(listener, clock, lines):
+    listener.request("b")
+    listener.hear(Presence(worker="b", is_here=True))
+    pass_time(listener, clock, 1.5)
+    assert lines.pop() == "1 waiting, 1 started"
+    listener.release("a")
+    listener.hear(LOST)  # Ray Train's report of its end comes later.
     pass_time(listener, clock, 10)
     assert lines == []
 

@@ -1,0 +1,86 @@
+"""How many trials train at the same time. Ray Tune does not see the workers of a trial, so it cannot tell."""
+
+import logging
+from collections.abc import Sequence
+from dataclasses import replace
+
+from gblend.config import ComputeConfig
+from gblend.process.machine_limits import can_add_nodes, free_memory_bytes
+from gblend.runs.plan import Plan
+from gblend.search.search_config import SearchOptions
+from gblend.workers.placement import (
+    Resources,
+    amounts_text,
+    count_fitting_workers,
+    fitting_runs,
+    resources_of,
+    without_clips,
+)
+from gblend.workers.resources import cluster_nodes
+
+logger = logging.getLogger(__name__)
+
+GROUP_HEAD_BYTES = 940_000_000
+"""Memory that a trial of several workers takes on the driver's node, as measured with Ray 2.61: the controller of Ray
+Train with its helpers, the group's relay, and Tune's process."""
+
+SINGLE_HEAD_BYTES = 150_000_000
+"""The same for a trial of one worker, which has only Tune's process there."""
+
+
+def with_parallel_trials(
+    options: SearchOptions, compute: ComputeConfig, plan: Plan, *, asked: int | None
+) -> SearchOptions:
+    """Return the options with the numbers of parallel runs on the connected cluster, and log the reason."""
+    nodes = cluster_nodes()
+    count, why = max_parallel_trials(nodes, compute, asked, plan, head_bytes=free_memory_bytes())
+    if can_add_nodes() and not (asked or compute.parallel_runs):
+        why += "; --max-concurrent asks the autoscaler for more"
+    logger.info(why)
+    in_race = compute.parallel_runs or (count if can_add_nodes() else _count_in_memory(nodes, compute, plan))
+    return replace(options, max_concurrent=count, race_runs_at_once=min(count, in_race))
+
+
+def max_parallel_trials(
+    nodes: Sequence[Resources],
+    compute: ComputeConfig,
+    asked: int | None,
+    plan: Plan | None = None,
+    *,
+    head_bytes: int | None = None,
+) -> tuple[int, str]:
+    """Return how many trials can run in parallel, and a sentence that explains the number.
+
+    It is at least one, because `gblend.workers.resources.require_room` has refused a cluster that cannot grow to that.
+    The user can ask for more. ``plan`` has runs that need as much memory as the trials, and ``head_bytes`` is the free
+    memory of the driver's node.
+
+    >>> max_parallel_trials([{"CPU": 4.0}, {"CPU": 5.0}], ComputeConfig(workers=2), None)
+    (4, '4 trials side by side: the cluster has room for 9 workers of 1 CPU, and a trial has 2')
+    """
+    worker = resources_of(compute)
+    workers = count_fitting_workers(nodes, worker)
+    why = f"the cluster has room for {workers} workers of {amounts_text(worker)}, and a trial has {compute.world_size}"
+    if asked := asked or compute.parallel_runs:
+        return asked, f"{_side_by_side(asked)}: {why} (as asked for)"
+    count = max(1, workers // compute.world_size)
+    if plan is not None and (in_memory := _count_in_memory(nodes, compute, plan)) < count:
+        count = in_memory
+        why = _memory_text(f"each worker needs about {plan.memory_bytes / 1e9:.1f} GB")
+    trial_bytes = GROUP_HEAD_BYTES if compute.world_size > 1 else SINGLE_HEAD_BYTES
+    if head_bytes is not None and (on_head := max(1, head_bytes // trial_bytes)) < count:
+        count = on_head
+        why = _memory_text(f"each takes {trial_bytes / 1e9:g} GB of the {head_bytes / 1e9:.1f} free on the head node")
+    return count, f"{_side_by_side(count)}: {why}"
+
+
+def _count_in_memory(nodes: Sequence[Resources], compute: ComputeConfig, plan: Plan) -> int:
+    return fitting_runs(without_clips(nodes, compute, [plan]), compute, memory_bytes=plan.memory_bytes)
+
+
+def _side_by_side(count: int) -> str:
+    return f"{count} trial{'s' if count > 1 else ''} side by side"
+
+
+def _memory_text(reason: str) -> str:
+    return f"memory limits them, because {reason}; --max-concurrent sets another number"
