@@ -1,6 +1,11 @@
-"""The commands and the Python code of the guides run as they are printed, on small inputs and with small models."""
+"""The commands and the Python code of the guides run as they are printed, on small inputs and with small models.
+
+A test may scale a number to its data, but switches no flag off, because that would hide the flag's faults.
+`test_guide_steps.py` checks what these commands give the model and the optimizer.
+"""
 
 import json
+import math
 import re
 import runpy
 import shlex
@@ -34,18 +39,18 @@ DOCS = ROOT / "docs"
 ONE_CPU = "--workers 1 --gpus-per-worker 0 --cpus-per-worker 1 --loader-processes 0 --micro-batches 1 --precision fp32"
 """Resources in place of those of the guides. Of the training, they change only rounding and BatchNorm's batches."""
 
-FROM_FEW_CLIPS = "--min-epoch-steps 0 --model.visual-weights None --model.audio-weights None"
-"""The size of an epoch, and pre-trained weights, belong to the real data and models."""
+KINETICS_CLIPS = 216_000
+"""Those that train, of the download without the holdout clips."""
 
-ONE_STEP = (
-    f"{ONE_CPU} {FROM_FEW_CLIPS} "
+ONE_EPOCH = (
+    f"{ONE_CPU} "
     "--epochs 1 --input.frames 2 --input.crop-px 16 --input.scale-px 16 --input.jitter-px 16 20 "
     "--input.mel-frames 8 --model.visual-depth 18 --model.visual-width 4 --model.audio-depth 18 --model.audio-width 4 "
-    "--model.fused-hidden 8 --blend.holdout-share 0.3 --blend.refit-epochs 0"
+    "--model.fused-hidden 8 --blend.holdout-share 0.3 --blend.refit-epochs 1"
 )
 """For the way through the commands, on a few videos. Whether the models learn is tested on more clips."""
 
-SMALL = {"compare": ONE_STEP, "evaluate": "--workers 1 --gpus-per-worker 0"}
+SMALL = {"compare": ONE_EPOCH, "evaluate": "--workers 1 --gpus-per-worker 0"}
 
 ONE_AUDIO_BLOCK = "--model.audio-depth None --model.audio-layers 1 --model.audio-width 4"
 
@@ -78,6 +83,15 @@ def with_flags(command, flags):
     flag_of = [max((at for at in starts if at <= position), default=0) for position in range(len(command))]
     groups = ([word for _, word in group] for _, group in groupby(zip(flag_of, command, strict=True), lambda x: x[0]))
     return [word for group in groups if group[0] not in replacements for word in group] + replacements
+
+
+def with_passes(command, *, steps_per_pass):
+    """Scale ``--min-epoch-steps``, if a command has it, so that an epoch has as many passes as on Kinetics."""
+    if "--min-epoch-steps" not in command:
+        return command
+    steps = int(command[command.index("--min-epoch-steps") + 1])
+    passes = math.ceil(steps / (KINETICS_CLIPS / gb.recipes.paper_r3d50().batch_size))
+    return with_flags(command, f"--min-epoch-steps {passes * steps_per_pass}")
 
 
 def run_commands(commands, capsys, **more_flags):
@@ -287,9 +301,12 @@ def test_the_training_command_of_a_guide_learns_a_task_of_its_shape(guide, label
     }
     write_features(tmp_path, features, labels, splits)
     (command,) = [each for each in guide_commands(guide, tmp_path) if each[0] == "compare"]
-    narrow = f"{ONE_CPU} {FROM_FEW_CLIPS} --modalities a b --model.tensor-width 128 --model.fused-hidden 256"
-    narrow += f" --methods naive {' '.join(blending)} --blend.refit-epochs 0"  # No score below is a refit's.
+    trained = TRAINING_CLIPS[guide] * (1 - gb.recipes.paper_r3d50().blend.holdout_share)
+    command = with_passes(command, steps_per_pass=round(trained / gb.recipes.paper_r3d50().batch_size))
+    narrow = f"{ONE_CPU} --modalities a b --model.tensor-width 128 --model.fused-hidden 256"
+    narrow += f" --methods naive {' '.join(blending)}"
     if guide == "epic-kitchens":  # It fine-tunes: the features stand for pre-trained encoders.
+        narrow += " --model.visual-weights None --model.audio-weights None"
         narrow += " --model.tensor-encoder none --model.fused-layers 0"
     assert main(with_flags(command, narrow)) == 0, capsys.readouterr().err
     scores = {run.method: run.scores["test"] for run in gb.load_comparison(tmp_path / "comparison").runs}
@@ -304,23 +321,33 @@ def test_the_guide_for_crema_d_trains_on_all_clips_and_learns(tmp_path, capsys):
         write_table(tmp_path / f"annotations/{split}.csv", rows[0], rows[1:])
         for at, row in enumerate(rows):
             ordinary_clip(tmp_path / f"videos/{row[:-4]}.flv", hz=(400, 3000)[at % 2] + at)
-    *preparing, rivals, _ = guide_commands("crema-d", tmp_path)
-    small = f"{ONE_CPU} --seeds 0 --methods ogm-ge --input.scale-px 16 --input.crop-px 16 --input.mel-frames 8"
+    *preparing, rivals, blending = guide_commands("crema-d", tmp_path)
+    small = f"{ONE_CPU} --seeds 0 --input.scale-px 16 --input.crop-px 16 --input.mel-frames 8"
     for kind in ("visual", "audio"):
         small += f" --model.{kind}-depth None --model.{kind}-layers 1 1 --model.{kind}-width 16"
-    for command in (*preparing, with_flags(rivals, small)):
+    for command in (*preparing, with_flags(rivals, small), with_flags(blending, f"{small} --blend.holdout-share 0.25")):
         assert main(command) == 0, capsys.readouterr().err
     assert json.loads((tmp_path / "comparison/runs/ogm-ge-s0/result.json").read_text())["train_clips"] == 16
+    # The frames tell no class, and four holdout clips give the fused head of `offline` any weight, also none.
+    scores = {
+        (name, run.method): run.scores
+        for name in ("comparison", "blending")
+        for run in gb.load_comparison(tmp_path / name).runs
+        if run.method not in ("uni:rgb", "offline")
+    }
+    assert len(scores) == 7
+    assert scores == {run: {"test": 1.0} for run in scores}
     with gb.load_run(tmp_path / "comparison/runs/ogm-ge-s0") as run:
-        assert run.scores == {"test": 1.0}
         assert run.predict(tmp_path / "videos/1011_DFA_SAD_XX.flv")[0].label == "sad"
         assert run.detect_events(tmp_path / "videos/1011_DFA_SAD_XX.flv")[0].error is None
 
 
 def test_the_guide_for_kinetics_has_the_windows_of_the_authors(monkeypatch, capsys):
     _, preprocess, _, compare = assert_taken(guide_commands("kinetics", "/data")[:4], monkeypatch, capsys)
-    config, clips = compare["config"], 221_000
-    assert 45e6 <= config.epochs * clips * passes_per_epoch(clips, config) <= 54e6
+    config = compare["config"]
+    assert 45e6 <= config.epochs * KINETICS_CLIPS * passes_per_epoch(KINETICS_CLIPS, config) <= 54e6
+    passes = [passes_per_epoch(clips, config) for clips in (199_000, 200_000, 249_000, 250_000)]
+    assert passes == [6, 5, 5, 4], "as the guide says"
     assert config.input.frames * config.input.frame_step / preprocess["rgb"].fps == 16 / 15
 
 

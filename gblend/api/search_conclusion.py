@@ -10,6 +10,7 @@ from typing import Any
 from gblend.api.search_request import PreparedSearch
 from gblend.api.search_result import SearchResult
 from gblend.api.search_schedules import schedule_of, write_schedules
+from gblend.config.settings import PASS_WINDOWS
 from gblend.errors import JobError
 from gblend.process.progress import progress
 from gblend.report.search_page import race_table, write_search_report
@@ -24,7 +25,7 @@ from gblend.search.cost import final_cost
 from gblend.search.final_comparison import FINAL_DIRECTORY, FINAL_FILE, plan_rows
 from gblend.search.race import RACE_DIRECTORY, Race, entrants, plan_race, race_scores, race_seconds, with_margin
 from gblend.search.search_config import Search
-from gblend.search.search_file import stored_notes
+from gblend.search.search_file import former_rule_notes, stored_notes
 from gblend.search.stored_models import read_final, score_models
 from gblend.search.trial_config import CHOICE_OF_CLIPS, IS_FINISHED, TrialConfig
 from gblend.search.trial_results import Trial, count_unfinished, require_storage, search_notes
@@ -58,20 +59,22 @@ class Conclusion:
         selection, last_notes = self._retrain(stored) if search.final_seeds else self._keep_models(stored)
 
         notes = [*search_notes(self.trials, samples), *choice_notes(selection.choice)]
-        notes += stored_notes(self.prepared.identity)
+        notes += [*stored_notes(self.prepared.identity), *former_rule_notes(search.out, self.trials)]
         notes += [note for note in search_leaks(search.data, search.recipe) if note not in notes]
         final = read_final(search.out, selection)
         if final is not None and final.has_new_seeds:
             write_json(f"{search.out}/{FINAL_FILE}", [table.to_json() for table in final.tables])
         write_search_report(search.out, out=f"{search.out}/{REPORT_FILE}", final=final)
         schedule = schedule_of(self.prepared, selection.winner)
+        # New work must not repeat its windows because the search of an earlier release did.
+        plain = self.prepared.plain.with_settings({PASS_WINDOWS: "independent"})
         return SearchResult(
             search,
             self.trials,
             winner=selection.winner.trial_config,
             tables=final.tables if final else (),
             selection=selection,
-            best_config=schedule.without(CHOICE_OF_CLIPS).config(self.prepared.plain),
+            best_config=schedule.without(CHOICE_OF_CLIPS).config(plain),
             final=final,
             notes=[*notes, *last_notes],
         )

@@ -71,7 +71,15 @@ LATER_SETTINGS = names_with(TrainConfig, Role.LATER, whole_sections=True)
 
 RULES = names_with(TrainConfig, Role.RULE)
 
-RULES_WITHOUT_FLAG = ("default_windows", "model.fitted_features", "model.block_order", "model.fused_dropout_position")
+PASS_WINDOWS = "pass_windows"
+
+RULES_WITHOUT_FLAG = (
+    "default_windows",
+    PASS_WINDOWS,
+    "model.fitted_features",
+    "model.block_order",
+    "model.fused_dropout_position",
+)
 """Only work of earlier releases has other values than their defaults."""
 
 
@@ -91,6 +99,10 @@ def idle_rules(settings: Settings) -> set[str]:
         idle.add("model.block_order")
     if not (model["fused_layers"] and model["fused_projection"]):
         idle.add("model.fused_dropout_position")
+    has_windows = not settings["modalities"] or any(name in STORED_MODALITIES for name in settings["modalities"])
+    draws_by_step = settings["sampling"] == "balanced" or any(settings["input"]["transforms"].values())
+    if not (settings["min_epoch_steps"] and has_windows) or draws_by_step:
+        idle.add(PASS_WINDOWS)
     return idle
 
 

@@ -247,6 +247,9 @@ class TrainConfig:
     min_epoch_steps: int = field(default=0, metadata=roles(Role.LATER))
     """An epoch repeats the training clips until it has at least this many steps, so that a small dataset trains long
     enough without being measured and saved after every few steps. With 0, an epoch is one pass."""
+    pass_windows: LiteralString = field(default="independent", metadata=roles(Role.RULE | Role.SHARED))
+    """``independent``: each pass of an epoch draws its own windows. ``repeated`` is for work that began before 0.12.0,
+    whose passes all show the same window of a clip."""
     patience: int = 0
     """End a run after this number of epochs without a better score on val, and keep its best epoch.
     ``epochs`` is then the limit, and the learning rate falls as if the run reached it.
@@ -324,6 +327,7 @@ class TrainConfig:
         require(not self.fold or 0 < self.fold.find("=") < len(self.fold) - 1, "fold", "COLUMN=VALUE", repr(self.fold))
         require_choices(self, "")
         require_one_of("default_windows", self.default_windows, ("encoders", "recipe"))
+        require_one_of("pass_windows", self.pass_windows, ("independent", "repeated"))
         if self.sampling == "balanced" and self.loss.class_weights == "balanced":
             raise InputError(
                 "sampling and loss.class_weights are both balanced, so rare classes would count far more than "

@@ -13,6 +13,7 @@
     7   ``small-cpu`` and ``demo`` have another fused head, and a wider encoder of log-mel; the rules of
         version 6 are settings, and other heads stand in only if they beat the fused head
     8   ``small-cpu`` and ``demo`` have precise BatchNorm; the dropout of a fused head follows its projection
+    9   each pass of an epoch draws its own windows
 
 When a default changes what is trained, raise `VERSION` and add the former value to `former_defaults`.
 """
@@ -20,11 +21,19 @@ When a default changes what is trained, raise `VERSION` and add the former value
 from typing import Any
 
 from gblend.config.model_config import AUDIO_WIDTH, POOLING
-from gblend.config.settings import RULES, RULES_WITHOUT_FLAG, Settings, flatten_settings, nest_settings, with_defaults
+from gblend.config.settings import (
+    PASS_WINDOWS,
+    RULES,
+    RULES_WITHOUT_FLAG,
+    Settings,
+    flatten_settings,
+    nest_settings,
+    with_defaults,
+)
 from gblend.errors import InputError
 from gblend.storage.urls import without_signatures
 
-VERSION = 8
+VERSION = 9
 
 VERSION_KEY = "settings_version"
 
@@ -82,6 +91,8 @@ RULES_OF_VERSION_6 = {
 
 RULES_OF_VERSION_7 = {"model.fused_dropout_position": "before-projection"}
 
+RULES_OF_VERSION_8 = {PASS_WINDOWS: "repeated"}
+
 
 def version_of(stored: Settings) -> int:
     """Return the version of complete stored settings. Versions 1 and 2 wrote no number, and differ in their keys.
@@ -118,11 +129,14 @@ def former_defaults(version: int, *, recipe: str, has_multi_label: bool) -> dict
 
 def former_rules(version: int) -> dict[str, Any]:
     """Return the part of `former_defaults` that controls automatic rules. Work of that version had no other values."""
-    if version >= 8:
-        return {}
-    if version == 7:
-        return dict(RULES_OF_VERSION_7)
-    return (RULES_OF_VERSION_6 if version == 6 else RULES_OF_VERSION_5) | RULES_OF_VERSION_7
+    rules: dict[str, Any] = {}
+    if version < 7:
+        rules |= RULES_OF_VERSION_6 if version == 6 else RULES_OF_VERSION_5
+    if version < 8:
+        rules |= RULES_OF_VERSION_7
+    if version < 9:
+        rules |= RULES_OF_VERSION_8
+    return rules
 
 
 def rules_to_repeat(stored: Settings) -> dict[str, Any]:

@@ -23,6 +23,7 @@ from gblend.runs.finished_runs import FinishedRun
 from gblend.runs.identity.run_files import ANNOTATIONS, identifying_settings
 from gblend.runs.identity.same_work import CODE, CODE_KEYS, code_changes, stored_code
 from gblend.runs.identity.starting_weights import WEIGHT_CHECKSUMS
+from gblend.runs.repeated_windows import repeated_window_notes
 from gblend.schemas.features import fingerprint_of
 from gblend.schemas.heads import FUSED, branches_of, head_name, heads_by_task
 from gblend.schemas.run import RunResult, ScoresBySplit
@@ -54,7 +55,7 @@ def notes_on(runs: Sequence[FinishedRun]) -> tuple[str, ...]:
     for shared in alike.values():
         count = f"In {_count_runs([method for method, _ in shared])}, such as " if len(shared) > 1 else ""
         notes.append(count + shared[0][1])
-    return (*notes, *_rule_notes(runs))
+    return (*notes, *_rule_notes(runs), *repeated_window_notes(runs))
 
 
 def _rule_notes(runs: Sequence[FinishedRun]) -> list[str]:

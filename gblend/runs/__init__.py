@@ -15,6 +15,7 @@ Before the first step:
     unused_settings.py     finds the settings that no run of a job uses
     identity/              recognizes a stored run, its dataset and its training clips
     source_run.py          loads the model of ``init``
+    repeated_windows.py    notes that a run repeats the windows of that source, or its own
     head_regression.py     fits the heads of epoch 0; trained_layers.py names the layers that train after it
 
 During training:

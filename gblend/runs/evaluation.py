@@ -36,6 +36,7 @@ from gblend.runs.evaluation_files import SplitScores, clip_scores_path, read_eva
 from gblend.runs.finished_runs import FinishedRun, main_prediction, read_run
 from gblend.runs.identity.dataset_location import is_dataset_of
 from gblend.runs.identity.leaks import evaluation_leaks
+from gblend.runs.repeated_windows import repeated_window_notes
 from gblend.runs.run_scores import scores_of_first_worker
 from gblend.runs.trained_network import TrainedNetwork, load_trained
 from gblend.schemas import DatasetInfo
@@ -120,6 +121,7 @@ def open_evaluation(
         notes += (f"{unlabelled} of {len(opened.clips)} {split} clips have no label: they are predicted, not scored.",)
     notes += (*trained.precision_notes, *_embedding_notes(trained, info, views))
     notes += _rule_notes(trained, opened.clips.present)
+    notes += tuple(repeated_window_notes([read_run(trained.directory)]))
     notes += tuple(wrong_color_notes(data, info, inputs.modalities))
     notes += unknown_class_notes(tasks_by_key(info.tasks), inputs.by_key)
     for key, count in trained.result.untrained_classes.items():

@@ -40,6 +40,7 @@ from gblend.runs.identity.run_files import (
 )
 from gblend.runs.memory_count import MEASURED_CLIPS, empty_inputs
 from gblend.runs.progress import branch_epochs, network_epochs
+from gblend.runs.repeated_windows import repetition_notes
 from gblend.runs.source_run import describe_start, start_model
 from gblend.runs.tracking.loggers import require_packages
 from gblend.runs.unused_settings import RunFacts
@@ -203,6 +204,7 @@ def make_plan(
     start, leaks = _describe_source(loaded, config, data) if config.init and unfinished else ("", [])
     networks = [_check_network(loaded, own, compute, unfinished) for own in variants.values()]
     padding = short_clip_notes(data, config.input, modalities) if unfinished else []
+    repeats = repetition_notes([run.spec for run in runs if not run.is_finished], config, loaded, data=data)
     return Plan(
         data=data,
         # Labels may be corrected while the runs are trained, and all of them need the same ones.
@@ -213,7 +215,7 @@ def make_plan(
         clips_bytes=loaded.train.memory_bytes() if isinstance(loaded.train, StoredClipDataset) else 0,
         test=test,
         splits=tuple(loaded.splits),
-        notes=(*loaded.notes, *padding, *leaks),
+        notes=(*loaded.notes, *padding, *repeats, *leaks),
         leaks=tuple(leaks),
         start=start,
         group=group,

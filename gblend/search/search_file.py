@@ -1,20 +1,25 @@
 """``search.json``: a search continues with the settings and rules that it began with, or not at all."""
 
 import json
-from collections.abc import Mapping
+from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, fields, replace
 from typing import Any
 
-from gblend.config.versions import VERSION, VERSION_KEY
+from gblend.config.settings import PASS_WINDOWS
+from gblend.config.versions import VERSION, VERSION_KEY, former_rules
 from gblend.errors import InputError
+from gblend.runs.finished_runs import read_run
 from gblend.runs.identity.dataset_location import DatasetLocation, write_location
 from gblend.runs.identity.run_files import describe_data_change
 from gblend.runs.identity.same_work import work_changes
 from gblend.runs.identity.starting_weights import WEIGHT_CHECKSUMS
+from gblend.runs.repeated_windows import repeated_window_notes
 from gblend.search.cuts import default_rung_fraction
 from gblend.search.recipe_spaces import RECIPE_SPACES
 from gblend.search.search_config import Search
 from gblend.search.trial_config import SEARCH_FILE
+from gblend.search.trial_files import RUN_DIRECTORY
+from gblend.search.trial_results import Trial
 from gblend.search.upgrades import upgrade_search
 from gblend.storage.documents import read_object, write_json
 from gblend.storage.files import exists
@@ -82,6 +87,15 @@ def with_rules(search: Search) -> Search:
         scales_paper_schedule=begun.scales_paper_schedule,
         settings_version=begun.settings_version,
     )
+
+
+def former_rule_notes(out: str, trials: Sequence[Trial]) -> list[str]:
+    """Return a warning if the search began with an earlier release, and its trials have repeated their windows."""
+    begun = read_search(out)
+    if begun is None or PASS_WINDOWS not in former_rules(begun.settings_version):
+        return []
+    finished = (trial for trial in trials if trial.state == "finished")
+    return repeated_window_notes(read_run(f"{trial.directory}/{RUN_DIRECTORY}") for trial in finished)
 
 
 def require_same_search(out: str, settings: Mapping[str, Any], checksums: Mapping[str, str] | None = None) -> None:

@@ -164,9 +164,9 @@ def train_networks(
                 repeat_first_pass(active, batch, config)
         is_resumed = False
 
-        # A clip that comes several times in an epoch must not get the same transform each time.
-        repeats_transform = len(passes) > 1 and bool(config.input.transforms.names())
-        first_step = train_state.step if weights is not None or repeats_transform else None
+        # A clip that comes several times in an epoch needs a window for each time, so the step must be in its seed.
+        draws_by_step = weights is not None or (len(passes) > 1 and _draws_in_each_pass(config))
+        first_step = train_state.step if draws_by_step else None
         loader = (
             () if train_state.has_diverged else training_loader(clips, batches[train_state.step :], entropy, first_step)
         )
@@ -235,6 +235,11 @@ def _begin_epoch(train_state: TrainState, data: RunData, config: TrainConfig, en
             )
         if not torch.equal(weights, usual):
             train_state.sample_weights = weights
+
+
+def _draws_in_each_pass(config: TrainConfig) -> bool:
+    """Whether a clip gets a new window in each pass. With a transform, it does in work of earlier releases too."""
+    return config.pass_windows == "independent" or bool(config.input.transforms.names())
 
 
 def _choose_batches(

@@ -23,7 +23,7 @@ def test_the_guide_leads_from_a_folder_to_predictions_of_both_models(job_server,
     flags = {
         "train": f"{shlex.join(to_flags(encoders))} --gpus None --workers 2",
         "predict": "--device cpu",
-        "auto": "--device cpu --no-compare --visual-encoder {} --audio-encoders {}".format(*encoders.values()),
+        "auto": "--device cpu --visual-encoder {} --audio-encoders {}".format(*encoders.values()),
     }
     commands = guide_commands("own-videos", tmp_path)
     assert " ".join(each[0] for each in commands) == "manifest preprocess train predict auto predict"

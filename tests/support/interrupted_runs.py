@@ -17,6 +17,8 @@ from typing import Any
 import numpy as np
 import pytest
 import torch
+from torch.optim.optimizer import register_optimizer_step_post_hook
+from torch.utils.hooks import RemovableHandle
 
 from benchmarks.shared.processes import descendants
 from gblend.runs.checkpoints import CheckpointManager
@@ -128,6 +130,18 @@ def stop_before(run: Callable[[], object], moment: str, *, times: int = 1) -> No
     """Stop a run when it reaches a moment for the ``times``-th time."""
     with pytest.raises(StoppedError), stop_when(lambda moments: moments.count(moment) == times):
         run()
+
+
+def after_update(number: int, action: Callable[[torch.optim.Optimizer], object]) -> tuple[RemovableHandle, list[int]]:
+    """Call ``action`` after so many updates of any optimizer. Return the hook, and a list with an item per update."""
+    updates: list[int] = []
+
+    def count(optimizer: torch.optim.Optimizer, *_: object) -> None:
+        updates.append(1)
+        if len(updates) == number:
+            action(optimizer)
+
+    return register_optimizer_step_post_hook(count), updates
 
 
 def files_below(directory: Path) -> dict[str, Path]:

@@ -1,14 +1,12 @@
 """Slow saves become rarer by default, which changes no result."""
 
 import gc
-import multiprocessing
 import os
 import signal
 import weakref
 
 import pytest
 import torch
-from torch.optim.optimizer import register_optimizer_step_post_hook
 
 import gblend as gb
 from gblend.jobs.cli import main
@@ -16,7 +14,8 @@ from gblend.process import termination
 from gblend.report.commands import compute_flags
 from gblend.runs.checkpoints import CheckpointManager, saved_position
 from tests.support.counting_clock import counting_clock, write_data
-from tests.support.interrupted_runs import SAVED, assert_same_run, stop_before
+from tests.support.gloo_workers import run_on_workers
+from tests.support.interrupted_runs import SAVED, after_update, assert_same_run, stop_before
 from tests.support.trained_runs import history_of
 
 pytestmark = pytest.mark.slow
@@ -80,17 +79,6 @@ def test_epochs_of_probes_may_go_unsaved_but_not_those_of_the_run(data, tmp_path
     assert [save.run[0] for save in clock.saves if not save.probes] == [0, 1, 2, 3, 4]
 
 
-def after_update(number, action):
-    updates = []
-
-    def count(optimizer, *_):
-        updates.append(1)
-        if len(updates) == number:
-            action(optimizer)
-
-    return register_optimizer_step_post_hook(count), updates
-
-
 def test_a_request_to_stop_is_saved_at_once(data, tmp_path, clock, monkeypatch):
     monkeypatch.setattr(termination, "_requested_s", None)
     with after_update(3, lambda _: termination.request_stop())[0], pytest.raises(termination.RunStoppedError):
@@ -105,29 +93,17 @@ def test_divergence_is_found_as_early_as_with_quick_saves(data, tmp_path, clock)
     assert (len(updates), len(clock.saves)) == (400, 1)
 
 
-def train_until_killed(rank, workers, data, out, kill_after):
+def train_until_killed(data, out, kill_after):
     """Only the clock of worker 0 sees slow saves."""
-    torch.set_num_threads(1)
-    torch.distributed.init_process_group("gloo", f"file://{out}-{kill_after}.group", rank=rank, world_size=workers)
     with counting_clock() as clock, after_update(kill_after, lambda _: os.kill(os.getpid(), signal.SIGKILL))[0]:
         clock.save_s = lambda _: 1e6 * (out.name == "slow")
         train(data, out, "online", PROBES)
-    torch.distributed.destroy_process_group()
 
 
 @pytest.mark.parametrize("workers", [1, 2])
 def test_a_run_that_is_killed_between_rare_saves_ends_with_the_same_bits(data, tmp_path, workers):
     def run(name, kill_after=None):
-        start = multiprocessing.get_context("forkserver").Process
-        group = [
-            start(target=train_until_killed, args=(rank, workers, data, tmp_path / name, kill_after))
-            for rank in range(workers)
-        ]
-        for process in group:
-            process.start()
-        for process in group:
-            process.join()
-        return {process.exitcode for process in group}
+        return run_on_workers(workers, train_until_killed, data, tmp_path / name, kill_after)
 
     assert run("quick") == {0}
     assert -signal.SIGKILL in run("slow", kill_after=3 * 22)  # Three probes, and 7 or 8 steps in an epoch.
