@@ -17,11 +17,11 @@ from gblend.report.trial_figures import (
 )
 from gblend.results.table_columns import Group, comparison_columns
 from gblend.results.text_format import decimal
-from gblend.runs.finished_runs import FinishedRun, read_run
+from gblend.runs.finished_runs import FinishedRun
 from gblend.runs.identity.dataset_location import read_location
 from gblend.scoring.head_metrics import metric_text
 from gblend.search.budget import planned_trials
-from gblend.search.choice import choice_notes
+from gblend.search.choice import choice_notes, read_trial_run
 from gblend.search.cost import trained_branch_epochs
 from gblend.search.final_comparison import EQUAL, FINAL_DIRECTORY, UNSEARCHED
 from gblend.search.point_text import method_text, point_text, value_text
@@ -29,7 +29,7 @@ from gblend.search.race import RACE_DIRECTORY, Race
 from gblend.search.search_file import LEAKS, WARNINGS, stored_notes
 from gblend.search.stored_models import read_final
 from gblend.search.trial_config import SEARCH_FILE
-from gblend.search.trial_files import RUN_DIRECTORY, load_trials
+from gblend.search.trial_files import load_trials
 from gblend.search.trial_results import Trial, pareto_trials, scored_split, search_notes
 from gblend.search.verdict import FinalResult, verdict
 from gblend.search.winner import Selection, read_about, read_selection
@@ -59,6 +59,7 @@ def write_search_report(directory: str, *, out: str, title: str = "", final: Fin
     notes += [*stored_notes(config), *choice_notes(selection and selection.choice)]
     config = {name: value for name, value in config.items() if name not in (LEAKS, WARNINGS)}
     best, about = selection and selection.winner, read_about(directory)
+    finished = best if best and best.state == "finished" else None
     final = final or read_final(directory, selection)
     if final is None:
         notes.append("The final comparison is missing; the command of the search adds it.")
@@ -68,7 +69,7 @@ def write_search_report(directory: str, *, out: str, title: str = "", final: Fin
         title=title or f"Search of {config['name']} on {read_location(directory, config).path}",
         selection=selection,
         final=final,
-        best_run=read_run(f"{best.directory}/{RUN_DIRECTORY}") if best and best.state == "finished" else None,
+        best_run=finished and read_trial_run(finished, row=method_text(finished.trial_config)),
         shares=about.get("importance", {}),
         why_no_shares=why_no_importance(trials, config["search"])
         or "It is computed after the last trial, if the objectives differ.",

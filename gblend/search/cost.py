@@ -124,7 +124,7 @@ def trained_branch_epochs(part: str) -> float:
     """Return the cost of the finished runs in the directory of the race or of the final comparison."""
     files = [f"{run}/{RESULT_FILE}" for row in _subdirectories(part) for run in _subdirectories(row)]
     results = map(read_result, filter(exists, files))
-    return sum(result.branch_epochs - result.borrowed_epochs for result in results)
+    return float(sum(result.branch_epochs - result.borrowed_epochs for result in results))
 
 
 def _subdirectories(path: str) -> list[str]:

@@ -148,7 +148,7 @@ def _workers_on_gpus(gpus: float, compute: ComputeConfig) -> int:
 def require_gpu_limit(gpus: float | None, compute: ComputeConfig) -> None:
     """Raise `InputError` if a run needs more than the ``gpus`` that an autoscaler may provide. None: they are unknown.
 
-    >>> require_gpu_limit(4, ComputeConfig(workers=8, gpus_per_worker=1.0))
+    >>> require_gpu_limit(4.0, ComputeConfig(workers=8, gpus_per_worker=1.0))
     Traceback (most recent call last):
     ...
     gblend.errors.InputError: a run needs 8 GPUs, and the autoscaler may grow the cluster to 4; use --gpus 4, or raise

@@ -81,7 +81,7 @@ def most_gpus() -> float | None:
     Nodes may have joined beside those of the autoscaler, so it is at least the present number.
     """
     limits = read_node_limits()
-    return None if limits is None else max(limits.gpus, sum(node.get("GPU", 0.0) for node in cluster_nodes()))
+    return None if limits is None else float(max(limits.gpus, sum(node.get("GPU", 0) for node in cluster_nodes())))
 
 
 def count_runs_at_once(

@@ -165,7 +165,7 @@ def train_in_process(
         process.epoch_callbacks += filter(None, [after_epoch])
         for number, (plan, run) in enumerate(runs, 1):
             result = process.runner(plan, reports_progress=False).run(run.spec, run.directory, run.needed)
-            logger.info(f"[{number}/{len(runs)}] {result_text(result)}")
+            logger.info(f"[{number}/{len(runs)}] {_planned_result_text(plan, result)}")
 
 
 @contextmanager
@@ -325,9 +325,7 @@ class RunsReport:
         """Show the scores of a finished run."""
         with self._lock:
             self.finished += 1
-            plan = self.runs[index].plan
-            text = with_label(plan.label, result_text(replace(result, method=plan.shown_method(result.method))))
-            logger.info(f"[{self.finished}/{len(self.runs)}] {text}")
+            logger.info(f"[{self.finished}/{len(self.runs)}] {_planned_result_text(self.runs[index].plan, result)}")
             self._end(index)
 
     def fail(self, index: int, reason: TaskError) -> None:
@@ -365,6 +363,10 @@ def raise_failures(tasks: Sequence[QueuedTask], failures: Mapping[int, str], cau
     raise RuntimeError(
         f"{len(failures)} of {len(tasks)} runs ({reasons}); the same command trains only these"
     ) from cause
+
+
+def _planned_result_text(plan: Plan, result: RunResult) -> str:
+    return with_label(plan.label, result_text(replace(result, method=plan.shown_method(result.method))))
 
 
 def result_text(result: RunResult) -> str:

@@ -216,11 +216,19 @@ def test_a_dry_run_prints_the_cost_and_writes_nothing(data, tmp_path, capsys):
     assert main(line.split()) == 0
     # A run costs 10, or 40 with probes, as the first trial. Two trials may stop after 5. All four may race with two
     # seeds. Three final seeds train two rows with probes, and one to three without.
-    assert capsys.readouterr().out.splitlines()[-3:] == [
+    assert capsys.readouterr().out.splitlines()[-4:] == [
+        "in all: 330 to 540 branch epochs, as much as 8.2 to 13.5 runs of the recipe's online",
         "search: 4 trials, 60 to 70 branch epochs, first cut after epoch 5",
         "race of the best trials: 0 to 140 branch epochs",
         "final comparison: 270 to 330 branch epochs",
     ]
+    assert main([*line.split(), "--no-retrain", "--seed", "1", "--final-seeds", "1"]) == 0
+    printed = capsys.readouterr()
+    assert printed.out.splitlines()[-2:] == [
+        "in all: 60 to 70 branch epochs, as much as 1.5 to 1.8 runs of the recipe's online",
+        "search: 4 trials, 60 to 70 branch epochs, first cut after epoch 5",
+    ]
+    assert "--final-seeds has no effect with --no-retrain" in printed.out + printed.err
     assert not (tmp_path / "out").exists()
 
 

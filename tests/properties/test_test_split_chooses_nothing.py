@@ -104,3 +104,27 @@ def test_the_winner_of_a_search(twins, tmp_path, monkeypatch):
         assert len(about["race"]["scores"]) > 1
         choices.append((about["trial"], about["val"], about["race"], search.to_json()["cheapest"]["trial"]))
     assert choices[0] == choices[1]
+
+
+@pytest.mark.parametrize("final_split", ["test", "val"])
+def test_the_winner_of_a_search_without_retraining(tmp_path, monkeypatch, final_split):
+    """Without test, the trials are scored on the holdout set, and it is val that must choose nothing."""
+    train_trials_here(monkeypatch)
+    monkeypatch.setattr("gblend.api.search_conclusion.write_search_report", lambda *_, **__: "")
+    rng = np.random.default_rng(case_seed())
+    labels = np.arange(300) % 4
+    features = {name: rng.normal(3 * np.eye(4)[labels]) for name in ("look", "sound")}
+    splits = np.repeat([final_split, "val" if final_split == "test" else "train", "train"], 100)
+    config = CONFIG.with_settings({"epochs": 2, "batch_size": 16, "optim.learning_rate": 0.002})
+    choices = []
+    scores = []
+    for shift in (0, 1):
+        changed = np.where(splits == final_split, (labels + shift) % 4, labels)
+        data = gb.Dataset.from_arrays(features, changed, splits=splits, out=tmp_path / f"data-{shift}")
+        search = gb.tune(data, config, num_samples=3, retrain=False, out=tmp_path / f"search-{shift}")
+        about = read_about(search.path)
+        choices.append((about["trial"], about["choice"]))
+        scores.append([row[final_split] for row in search.to_json()["test"][0]["rows"]])
+    assert choices[0][1]["standard_error"] is not None
+    assert choices[0] == choices[1]
+    assert scores[0] != scores[1]

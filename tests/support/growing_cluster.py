@@ -16,6 +16,7 @@ from pathlib import Path
 
 from benchmarks.shared.job import TOKEN, environment
 from benchmarks.shared.processes import descendants
+from gblend.ray_internals.access import LOOPBACK_ENVIRONMENT
 from gblend.workers.session import ONE_MACHINE_SETTINGS, offline_head_environment
 from tests.support.job_server import RAY, free_port
 
@@ -43,6 +44,15 @@ class GrowingCluster:
     """Environment variables of its drivers, whose home has the file that ``ray up`` writes."""
     logs: Path
     """Ray's log files."""
+    head_pid: int
+
+    def kill_a_node(self) -> None:
+        """Kill the oldest node beside the head, with all its processes."""
+        raylets = [each for each in descendants(self.head_pid) if "/raylet/raylet" in each.command.split(" ")[0]]
+        raylet = sorted(raylets, key=lambda each: each.born_ticks)[1]
+        for process in [raylet, *descendants(raylet.pid)]:
+            with suppress(ProcessLookupError):
+                os.kill(process.pid, signal.SIGKILL)
 
     def added(self) -> list[tuple[str, int]]:
         """Return the machines that the autoscaler has decided to add: type and number, by decision."""
@@ -56,13 +66,13 @@ class GrowingCluster:
 
 
 @contextmanager
-def growing_cluster() -> Iterator[GrowingCluster]:
-    """Run a cluster for the time of a ``with`` block."""
+def growing_cluster(node_types: dict = TYPES, *, may_lose_nodes: bool = False) -> Iterator[GrowingCluster]:
+    """Run a cluster for the time of a ``with`` block. Only one that ``may_lose_nodes`` notices a killed node."""
     scratch = Path(tempfile.mkdtemp(prefix="gb-", dir="/tmp"))  # Short, because it is a part of the paths of sockets.
     port = free_port()
     provider = {
         "type": "external",
-        "module": "ray.autoscaler._private.fake_multi_node.node_provider.FakeMultiNodeProvider",
+        "module": "tests.support.node_provider.ForkingProvider",
         "use_node_id_as_ip": True,
         "disable_node_updaters": True,
         "disable_launch_config_check": True,
@@ -73,7 +83,7 @@ def growing_cluster() -> Iterator[GrowingCluster]:
     store = {"object_store_memory": OBJECT_STORE_BYTES}
     types = {
         name: {**kind, "resources": {**kind["resources"], **store}, "node_config": {}, "min_workers": 0}
-        for name, kind in TYPES.items()
+        for name, kind in node_types.items()
     }
     types[HEAD_TYPE] = {"resources": {"CPU": 0}, "node_config": {}, "max_workers": 0}
     unused = ("initialization_commands", "setup_commands", "head_setup_commands", "worker_setup_commands")
@@ -99,13 +109,15 @@ def growing_cluster() -> Iterator[GrowingCluster]:
     settings = {
         **TOKEN,
         **ONE_MACHINE_SETTINGS,
+        **LOOPBACK_ENVIRONMENT,
         "AUTOSCALER_UPDATE_INTERVAL_S": "1",
         "RAY_FAKE_CLUSTER": "1",
         "RAY_enable_autoscaler_v2": "1",
         "RAY_CLOUD_INSTANCE_ID": HEAD_ID,
         "RAY_OVERRIDE_NODE_ID_FOR_TESTING": HEAD_ID,
         # Otherwise, a machine that responds late because the cores are busy counts as lost, and another one is added.
-        "RAY_health_check_failure_threshold": "1000",
+        "RAY_health_check_failure_threshold": "10" if may_lose_nodes else "1000",
+        "RAY_TMPDIR": str(scratch),
     }
     command = [RAY, "start", "--head", "--block", "--node-ip-address=127.0.0.1", f"--port={port}", "--num-cpus=0"]
     command += ["--include-dashboard=false", f"--object-store-memory={OBJECT_STORE_BYTES}", f"--temp-dir={scratch}/ray"]
@@ -121,8 +133,9 @@ def growing_cluster() -> Iterator[GrowingCluster]:
             assert time.monotonic() < deadline_s, text
             time.sleep(0.2)
         yield GrowingCluster(
-            environment={**environment(f"127.0.0.1:{port}"), "HOME": str(home)},
+            environment={**environment(f"127.0.0.1:{port}"), **LOOPBACK_ENVIRONMENT, "HOME": str(home)},
             logs=scratch / "ray" / "session_latest" / "logs",
+            head_pid=head.pid,
         )
     finally:
         for process in [*descendants(head.pid)]:

@@ -19,8 +19,11 @@ from gblend.search.trial_points import draw_points
 from gblend.search.trial_results import TrialEpoch
 
 
-def train_trials_here(monkeypatch: pytest.MonkeyPatch) -> None:
-    """Replace Ray Tune. Everything before and after the trials stays as it is. Mark the test ``in_process``."""
+def train_trials_here(monkeypatch: pytest.MonkeyPatch, *, seconds: float | None = None) -> None:
+    """Replace Ray Tune. Everything before and after the trials stays as it is. Mark the test ``in_process``.
+
+    Each trial records that it took these ``seconds``, if they are given.
+    """
 
     def run_trials(prepared, _budget):
         search = prepared.search
@@ -41,7 +44,7 @@ def train_trials_here(monkeypatch: pytest.MonkeyPatch) -> None:
                 super_epoch=1,
                 value=score.value,
                 branch_epochs=result.branch_epochs,
-                seconds=result.seconds,
+                seconds=seconds or result.seconds,
             )
             write_reached(directory, score.metric, [last], split=search.split)
             end_trial(directory, "finished")

@@ -13,9 +13,11 @@ from gblend.errors import JobError
 from gblend.process.durations import Report
 from gblend.runs.plan import Plan
 from gblend.search.parallel_trials import max_parallel_trials
-from gblend.search.run_search import run_search
+from gblend.search.run_search import run_search, tune_config
 from gblend.search.sampling import random_points
 from gblend.search.search_config import SearchOptions
+from gblend.search.search_progress import SearchProgress
+from gblend.search.trial_callback import TrialCallback
 from gblend.search.trial_files import (
     begin_trial,
     collect_trials,
@@ -25,8 +27,9 @@ from gblend.search.trial_files import (
     trial_directory,
     write_reached,
 )
+from gblend.search.trial_points import draw_points
 from gblend.search.trial_relay import epoch_result
-from gblend.search.trial_results import TrialEpoch, best_so_far, require_storage, search_notes
+from gblend.search.trial_results import Trial, TrialEpoch, best_so_far, require_storage, search_notes
 from gblend.search.winner import final_runs
 from gblend.storage.documents import write_json
 from gblend.workers.restarts import TaskError
@@ -68,13 +71,25 @@ class FakeWorker:
 
 
 @pytest.mark.release
-def test_a_bad_trial_stops_and_failed_ones_are_named_and_continued_by_the_same_call(tmp_path, ray_session, lines):
+def test_a_bad_trial_stops_and_failed_ones_are_named_and_continued_by_the_same_call(
+    tmp_path, ray_session, lines, monkeypatch
+):
     search, options = (
         make_search(tmp_path, space="weights"),
         SearchOptions(search="random", scheduler="asha", samples=4),
     )
     worker = FakeWorker(0.9, TaskError("out of memory"), 0.2, TaskError("no response", "storage"))
+    configs = []
+    start = TrialCallback.on_trial_start
+
+    def record(self, *, trial, **_):
+        configs.append(trial.config)
+        start(self, trial=trial)
+
+    monkeypatch.setattr(TrialCallback, "on_trial_start", record)
     trials = run_search(search, options, workers=[worker])
+    assert configs == [{"number": trial.number, **trial.trial_config.to_json()} for trial in trials]
+    assert all(line.endswith("; best so far: trial 0, 0.900") for line in lines if line.startswith("["))
     table = pq.read_table(tmp_path / "trials.parquet").to_pydict()
     assert table["state"] == ["finished", "failed", "stopped", "failed"]
     assert (table["epochs"], table["failure"]) == ([EPOCHS, 0, 5, 0], ["", "error", "", "storage"])
@@ -182,3 +197,44 @@ def test_the_final_runs_of_release_0_3_0_are_found_unless_there_were_several_win
     assert final_runs(str(tmp_path), None)["found"] == [f"{tmp_path}/final/found-1/offline-s1"]
     (tmp_path / "final/found-4").mkdir()
     assert final_runs(str(tmp_path), None) == {}
+
+
+def test_tune_gets_only_the_settings_that_a_trial_will_keep(tmp_path):
+    search = make_search(tmp_path, starts_from_recipe=True)
+    options = SearchOptions(search="random", scheduler="asha", samples=8)
+    points = draw_points(search, options)
+    configs = [tune_config(search, options, number, sample) for number, sample in enumerate(points)]
+    rates = [config["settings"].get("optim.learning_rate") for config in configs]
+    assert rates == [0.05, 0.05, 0.1, 0.025, 0.2, None, None, None]
+    assert (configs[6]["number"], configs[6]["method"]) == (6, "online")
+    assert configs[6]["settings"]["blend.encoder_rates"] == "weighted"
+    begun = replace(points[6].output, settings={"optim.learning_rate": 0.2})
+    begin_trial(trial_directory(search.out, 6), number=6, point={}, trial_config=begun, seed=0)
+    assert tune_config(search, options, 6, points[6])["settings"] == {"optim.learning_rate": 0.2}
+
+
+@pytest.mark.parametrize(("final_seeds", "later"), [((), 0), ((1,), 2 * (36 + 9) + 9 + 36 + 36 + 9)])
+def test_the_work_left_is_that_of_the_whole_search(tmp_path, final_seeds, later):
+    """A run costs 9 branch epochs, and 36 with the probes of its three branches. Two trials race with two seeds.
+
+    The final comparison has the winner, the recipe's and the paper's schedule, and equal weights.
+    """
+    seeds = {"final_seeds": final_seeds, "race_seeds": (1000, 1001) if final_seeds else ()}
+    search = make_search(tmp_path, space="schedules", starts_from_recipe=True, scales_paper_schedule=False, **seeds)
+    points = search.points_near_recipe(3)
+    steps = []
+    progress = SearchProgress(search=search, drawn=points, samples=3, step=lambda *step: steps.append(step))
+    ended = {
+        number: Trial(
+            number=number,
+            point={},
+            trial_config=points[number].output,
+            seed=0,
+            state="finished",
+            reached=(TrialEpoch(epoch=9, super_epoch=1, value=score, branch_epochs=cost, seconds=1.0),),
+        )
+        for number, (score, cost) in enumerate([(0.5, 36.0), (0.6, 9.0)])
+    }
+    progress.epochs[2] = 3
+    progress.show(ended)
+    assert steps == [(36 + 9 + 12, 36 + 9 + 36 + later, "2 of 3 trials have ended")]

@@ -100,3 +100,17 @@ def test_workers_that_ray_train_has_replaced_do_not_finish_the_next_attempt():
         relay.finish(taken, b"stale")
         relay.finish(current, b"right")
         assert second.result() == (b"right", None)
+
+
+def test_the_calls_of_replaced_workers_return_without_a_task():
+    """Each would keep a thread of the relay, which has only four more than the group has workers."""
+    relay = GroupRelay()
+    relay.place("first")
+    with ThreadPoolExecutor(1) as pool:
+        call = pool.submit(relay.take)
+        relay.wait_for_workers()
+        relay.place("second")
+        try:
+            assert call.result(timeout=30) is None
+        finally:
+            relay.close("the test has ended")

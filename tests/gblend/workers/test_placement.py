@@ -9,9 +9,11 @@ from gblend.workers.local_worker import worker_environment
 from gblend.workers.placement import (
     clips_in_memory_text,
     fitting_runs,
+    require_gpu_limit,
     require_group_beside,
     require_torch_ingest,
     runs_at_once,
+    runs_on_added_nodes,
 )
 
 
@@ -75,3 +77,33 @@ def test_runs_leave_memory_for_the_clips_that_they_share(clips_gib, compute, run
     assert runs_at_once([node], config, [plan])[0] == runs
     line = clips_in_memory_text([node], config, [plan])
     assert line is None if text is None else text in line
+
+
+EIGHT_GPUS = {"workers": 8, "gpus_per_worker": 1.0}
+
+
+@pytest.mark.parametrize(
+    ("nodes", "compute", "gpus", "runs"),
+    [
+        ([{"CPU": 0.0, "memory": 1e9}], {}, None, 4),
+        ([{"CPU": 2.0, "memory": 8e9}], {}, 0.0, 4),
+        ([{"CPU": 2.0, "memory": 3e9}], {}, None, 0),  # The second worker would land on this node.
+        ([{"CPU": 2.0, "memory": 8e9}], {"parallel_runs": 1}, None, 0),
+        ([], EIGHT_GPUS, None, 4),
+        ([], EIGHT_GPUS, 20.0, 2),
+        ([], {"gpus_per_worker": 0.5}, 1.0, 2),
+    ],
+)
+def test_an_autoscaler_is_asked_for_the_runs_that_memory_and_its_limit_allow(nodes, compute, gpus, runs):
+    planned = tuple(PlannedRun(spec=RunSpec(method="equal", seed=seed), directory="") for seed in range(6))
+    plan = Plan(data="", config=TrainConfig(name="test"), runs=planned, memory_bytes=2_000_000_000)
+    assert runs_on_added_nodes(nodes, ComputeConfig(**compute), [plan], wanted=4, gpus=gpus) == runs
+    assert runs_on_added_nodes(nodes, ComputeConfig(**compute), [plan], wanted=9, gpus=None) in (0, len(planned))
+
+
+@pytest.mark.parametrize(
+    ("compute", "gpus"),
+    [(EIGHT_GPUS, 8.0), (EIGHT_GPUS, None), ({**EIGHT_GPUS, "min_workers": 4}, 4.0), ({"workers": 8}, 0.0)],
+)
+def test_the_limit_of_an_autoscaler_refuses_no_run_that_may_fit(compute, gpus):
+    assert require_gpu_limit(gpus, ComputeConfig(**compute)) is None

@@ -1,6 +1,8 @@
 """A job counts only what its workers can have: not its entrypoint's reservation, other GPUs, or CPUs over a limit."""
 
+import json
 import threading
+from functools import partial
 from unittest.mock import Mock
 
 import numpy as np
@@ -9,15 +11,17 @@ import ray
 
 import gblend as gb
 from gblend.api.settings.gpus import with_gpu_resources
-from gblend.config import ComputeConfig
+from gblend.config import ComputeConfig, TrainConfig
 from gblend.errors import InputError
 from gblend.jobs.cli import main
+from gblend.methods import RunSpec
 from gblend.pipelines.ray_rows import actor_pool, count_cpus, cpu_nodes_only, take_results
 from gblend.process.logs import handle_log
 from gblend.process.machine_limits import count_cores, limit_cpus
 from gblend.process.reservation import Reservation
+from gblend.runs.plan import Plan, PlannedRun
 from gblend.workers.actor_pool import find_gpu_places, spread_rows
-from gblend.workers.resources import cluster_nodes, free_nodes, require_room, wait_text
+from gblend.workers.resources import cluster_nodes, count_runs_at_once, free_nodes, require_room, wait_text
 from tests.support.media import ordinary_clip
 
 NODES = {
@@ -70,6 +74,39 @@ def test_a_wait_for_workers_names_what_is_missing(hold):
     assert "other jobs use the cluster (11 of 11 CPUs are free); this job's" in wait_text(ComputeConfig(workers=2))
     lost_node = wait_text(ComputeConfig(workers=2, gpus_per_worker=1.0, accelerator_type="A100"))
     assert "needs 2 with 1 CPU and 1 GPU (A100) each; the cluster has room for 1, so add a node" in lost_node
+    assert wait_text(ComputeConfig(workers=4), 1, 2).startswith(
+        "no workers yet for 1 of 3 parallel runs: a run needs 4 with 1 CPU each; the cluster has room for 11, so add"
+    )
+
+
+@pytest.fixture
+def autoscaler(hold, monkeypatch, tmp_path):
+    """Let the cluster be one of ``ray up`` that may grow to four nodes of one GPU."""
+    types = {"head": {"resources": {}}, "gpu": {"resources": {"CPU": 8, "GPU": 1}, "max_workers": 4}}
+    cluster = {"head_node_type": "head", "available_node_types": types}
+    (tmp_path / "ray_bootstrap_config.yaml").write_text(json.dumps(cluster))
+    monkeypatch.setenv("HOME", str(tmp_path))
+    hold()
+
+
+def test_more_gpus_than_an_autoscaler_may_add_are_refused_before_it_starts_a_node(autoscaler):
+    require_room(with_gpu_resources(ComputeConfig(gpus=4, workers=4, gpus_per_worker=1.0)), spread=False)
+    too_many = ComputeConfig(gpus=8, workers=8, gpus_per_worker=1.0)
+    for check in (with_gpu_resources, partial(require_room, spread=False)):
+        with pytest.raises(
+            InputError, match="needs 8 GPUs, and the autoscaler may grow the cluster to 4; use --gpus 4"
+        ):
+            check(too_many)
+
+
+@pytest.mark.parametrize(("requested", "growing", "fixed"), [(None, 3, 3), (1, 3, 3), (5, 5, 3), (9, 6, 3)])
+def test_requested_runs_only_raise_the_number_of_parallel_runs(autoscaler, tmp_path, requested, growing, fixed):
+    runs = tuple(PlannedRun(spec=RunSpec(method="equal", seed=seed), directory="") for seed in range(6))
+    plans = [Plan(data="", config=TrainConfig(name="test"), runs=runs)]
+    count = partial(count_runs_at_once, free_nodes(), ComputeConfig(workers=4), plans, requested_runs=requested)
+    assert count()[0] == growing
+    (tmp_path / "ray_bootstrap_config.yaml").unlink()
+    assert count()[0] == fixed
 
 
 @pytest.mark.parametrize(("kind", "cpus"), [(None, 2.0), ("T4", 2.0), ("A100", 8.0)])
