@@ -3,8 +3,10 @@
 #   kubectl apply -f jobs/cluster/rayjob-tune.yaml
 #   kubectl logs -f job/gblend-tune
 #
-# It is the search of docs/guides/kinetics.md, which has its cost. A dataset in a bucket is copied to each node if it
-# fits --cache-gib (100); then add its size to ephemeral-storage.
+# It is the search of docs/guides/kinetics.md. On Kinetics-400, it takes an estimated 1,100 to 1,800 GPU hours on A10G, if
+# one trains 40 windows per second; the guide's lower figure is for H200. To predict with the winner's model, give
+# rayjob-predict.yaml --run /shared/search. A dataset in a bucket is copied to each node if it fits --cache-gib (100); then add its size
+# to ephemeral-storage.
 #
 # Yours to fill in: image (jobs/cluster/Dockerfile), GPU_TYPE, sizes, paths, and a claim `gblend` of storage that many
 # nodes can write (ReadWriteMany); or s3:// in place of the paths, no volumes, and in every pod the service account that
@@ -18,7 +20,7 @@ metadata:
   name: gblend-tune
 spec:
   entrypoint: >-
-    gblend tune paper-r3d50 --data /shared/data --out /shared/search --space schedules --num-samples 8 --final-seeds 1 --gpus 8
+    gblend tune paper-r3d50 --data /shared/data --out /shared/search --space schedules --num-samples 8 --no-retrain --gpus 8
     --max-concurrent 2
   shutdownAfterJobFinishes: true
   # Two trials of eight GPUs train side by side; a search that is submitted again keeps those that ended.

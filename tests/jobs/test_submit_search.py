@@ -41,7 +41,6 @@ FLAGS = {
     "preprocess": "--rgb.short-side-px 16",
     # Four holdout clips give the fused head any weight, so it may hardly be trained.
     "tune": f"{NETWORKS} --num-samples 2 --predict-by stack",
-    "train": ONE_CPU,  # The schedule has the networks.
     "predict": "--device cpu",
 }
 
@@ -98,16 +97,14 @@ def test_the_kinetics_guide_leads_from_the_download_to_predictions_of_a_searched
     write_download(tmp_path)
     store.put(f"{tmp_path}/", root, recursive=True)
     commands = guide_commands("kinetics", root, with_dry_runs=True)
-    assert (
-        " ".join(each[0] for each in commands)
-        == "manifest preprocess inspect compare compare evaluate tune train predict"
-    )
+    assert " ".join(each[0] for each in commands) == "manifest preprocess inspect compare compare evaluate tune predict"
     for command in (with_passes(with_flags(each, FLAGS.get(each[0], "")), steps_per_pass=1) for each in commands):
         # The guide does not submit the first two, and test_demo_ray.py submits the others.
-        if command[0] in ("manifest", "inspect", "preprocess", "train", "predict"):
+        if command[0] in ("manifest", "inspect", "preprocess", "predict"):
             assert main(command) == 0
             continue
         if command[0] == "tune":
+            job_server.done(f"gblend {' '.join(with_flags(command, f'--out {root}/undisturbed'))}")
             disturb_search(job_server, command, f"{root}/search")
         job_server.done(f"gblend {' '.join(command)}")
 
@@ -117,10 +114,12 @@ def test_the_kinetics_guide_leads_from_the_download_to_predictions_of_a_searched
         assert trial.state in ("finished", "stopped")
         assert [each.epoch for each in trial.reached] == list(range(1, max(len(trial.reached), FIRST_CUT) + 1))
     assert not [name for name in store.find(f"{root}/search") if "/ray-" in name or "/state/" in name]
-    best, model = json.loads(store.cat(f"{root}/search/best.json")), gb.load_run(f"{root}/model")
-    # With the seed of the search, the schedule repeats its trial, which nothing has disturbed this time.
-    assert model.history == gb.load_run(f"{trial_directory(f'{root}/search', best['about']['trial'])}/run").history
-    assert gb.load_run(f"{root}/search").scores["val"] >= 0.75
+    best, undisturbed = (json.loads(store.cat(f"{root}/{name}/best.json")) for name in ("search", "undisturbed"))
+    assert best["about"]["choice"] == undisturbed["about"]["choice"]
+    assert gb.load_run(f"{root}/search").history == gb.load_run(f"{root}/undisturbed").history
+    assert not [name for name in store.find(f"{root}/search") if "/race/" in name or "/final/" in name]
+    scores = json.loads(store.cat(f"{root}/search/scores/{best['about']['trial']:04d}.json"))
+    assert scores["ways"]["stack"]["metrics"]["accuracy"] >= 0.75
     rows = pq.read_table(f"{s3_bucket}/k400/predictions.parquet", filesystem=store).to_pylist()
     right = [row["label"] == CLASSES[int(row["file"].split("-val_")[1].split("_")[0]) % 4] for row in rows]
     assert len(right) == 12
