@@ -33,4 +33,4 @@ def run():
     gpu_nodes.local_gpus = describe_gpus
     ray_group._work_on_tasks = work_on_cpu
     ray_group.torch_config = gloo_config
-    sys.exit(main(sys.argv[1:]))
+    sys.exit(main())
