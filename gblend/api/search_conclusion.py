@@ -27,10 +27,10 @@ from gblend.search.race import RACE_DIRECTORY, Race, entrants, plan_race, race_s
 from gblend.search.search_config import Search
 from gblend.search.search_file import former_rule_notes, stored_notes
 from gblend.search.stored_models import read_final, score_models
-from gblend.search.trial_config import CHOICE_OF_CLIPS, IS_FINISHED, TrialConfig
+from gblend.search.trial_config import CHOICE_OF_CLIPS, FINISHED_TRIALS, TrialConfig
 from gblend.search.trial_results import Trial, count_unfinished, require_storage, search_notes
 from gblend.search.trial_table import trial_table
-from gblend.search.winner import Selection, final_runs, read_selection, select
+from gblend.search.winner import Selection, final_runs, read_about, read_selection, select
 from gblend.storage.documents import write_json
 from gblend.storage.files import exists
 from gblend.workers.run_queue import TimeLimitError
@@ -95,6 +95,11 @@ class Conclusion:
         domains = {trial.number: self._search.at(trial.point).domains for trial in self.trials}
         return {"importance": importance(self.trials, domains, seed=self._search.seed)}
 
+    @property
+    def _finished_mark(self) -> dict[str, int]:
+        """Tells in ``best.json`` that the search needs no further runs."""
+        return {} if self._unfinished else {FINISHED_TRIALS: len(self.trials)}
+
     def _keep_models(self, selection: Selection) -> tuple[Selection, list[str]]:
         """Choose among the models of the trials, and only then score them. Return the selection and notes."""
         search = self._search
@@ -109,16 +114,18 @@ class Conclusion:
                 )
         elif search.starts_from_recipe and (choice := choose(search, self.trials)) is not None:
             selection = _required(select(self.trials, None, starts_from_recipe=True, choice=choice), self.trials)
-        write_schedules(self.prepared, selection, {**self._details, IS_FINISHED: not self._unfinished})
+        write_schedules(self.prepared, selection, self._details | self._finished_mark)
         if not final_runs(search.out, selection.winner):
             score_models(search, selection, resources=self.prepared.resources)
         if self._unfinished:
-            notes.append(self._time_note("before its last trial"))
+            notes.append(self._time_note("before all trials had ended"))
         return selection, notes
 
     def _retrain(self, selection: Selection) -> tuple[Selection, list[str]]:
         """Train the race and the final comparison. Return the selection, and a note if the time was too short."""
-        write_schedules(self.prepared, selection, self._details)
+        # A search that was finished without a race stays so, unless it has got further trials.
+        was_finished = self._finished_mark.items() <= read_about(self._search.out).items()
+        write_schedules(self.prepared, selection, self._details | (self._finished_mark if was_finished else {}))
         racing = entrants(self.trials, former_winner=selection.winner.number) if self._search.starts_from_recipe else []
         plans = {}
         if len(racing) > 1:
@@ -151,7 +158,10 @@ class Conclusion:
             return ""
         if any(exists(f"{run.directory}/{CONFIG_FILE}") for plan in plans for run in plan.runs):
             return ""
-        at_once = count_parallel_runs(plans, self._search.compute, requested_runs=self.prepared.max_concurrent)
+        # The first GPU node that an autoscaler adds may hold several runs. It is started only if that could suffice.
+        may_fit = race_seconds(racing, seeds=seeds, parallel_runs=seeds * len(racing)) <= self.budget.left_s
+        compute = self.prepared.resources() if may_fit else self._search.compute
+        at_once = count_parallel_runs(plans, compute, requested_runs=self.prepared.max_concurrent)
         race_s = race_seconds(racing, seeds=seeds, parallel_runs=at_once)
         left_s = self.budget.left_s
         if race_s <= left_s:

@@ -29,6 +29,7 @@ __all__ = [
     "free_memory_bytes",
     "is_on_cluster",
     "limit_cpus",
+    "read_gpu_limit",
     "read_node_limits",
     "visible_gpus",
     "within_cpu_limit",
@@ -128,7 +129,8 @@ class NodeLimits:
         cpus, gpus, labelled = 0, 0, True
         for name, node in cluster["available_node_types"].items():
             resources = node.get("resources", {})
-            count = node.get("max_workers", 0) + (name == cluster["head_node_type"])
+            workers = node.get("max_workers", 0)
+            count = min(workers, cluster.get("max_workers", workers)) + (name == cluster["head_node_type"])
             gpus += int(resources.get("GPU", 0)) * count
             if resources.get("GPU", 0):
                 labelled = labelled and node.get("labels", {}).get(GPU_LABEL) == "yes"
@@ -149,6 +151,18 @@ def read_node_limits() -> NodeLimits | None:
     """Return the limits of the cluster in ``RAY_ADDRESS``; None if it cannot grow, or if its node types are unknown."""
     cluster = _read_cluster_config() if can_add_nodes() else None
     return None if cluster is None else NodeLimits.of(cluster)
+
+
+def read_gpu_limit() -> int | None:
+    """Return the most GPUs that the autoscaler of ``ray up`` may provide; None if that is unknown.
+
+    For machines of one's own, ``ray up`` records no resources. These are known only once the machines have joined.
+    """
+    cluster = _read_cluster_config() if can_add_nodes() else None
+    if cluster is None:
+        return None
+    worker_types = [node for node in cluster["available_node_types"].values() if node.get("max_workers", 0)]
+    return NodeLimits.of(cluster).gpus if all(node.get("resources") for node in worker_types) else None
 
 
 def _read_cluster_config() -> Mapping[str, Any] | None:

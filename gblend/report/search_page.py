@@ -66,7 +66,7 @@ def write_search_report(directory: str, *, out: str, title: str = "", final: Fin
     finished = best if best and best.state == "finished" else None
     final = final or read_final(directory, selection)
     if final is None:
-        notes.append("The final comparison is missing; the command of the search adds it.")
+        notes.append("The winner has no final score yet; the command of the search adds it.")
     return write_search_page(
         trials,
         out=out,

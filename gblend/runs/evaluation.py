@@ -11,6 +11,7 @@ from typing import Literal
 
 import numpy as np
 
+from gblend.data.annotations import with_annotations
 from gblend.data.choose_window import Views
 from gblend.data.clip_contents import MutedClips, muted_ids, read_contents
 from gblend.data.clip_memory import ClipMemory
@@ -77,14 +78,19 @@ def open_evaluation(
     loader: LoaderSettings | None = None,
     missing: Literal["auto", "drop", "zero"] = "auto",
     precision: Precision = "fp32",
+    *,
+    annotations_file: str = "",
 ) -> tuple[TrainedNetwork, SplitData]:
     """Load a finished run and open a split for it. Its labels are matched with the run's classes by name.
 
     ``loader`` says how clips are read ahead; None: this process reads them. ``missing="drop"`` leaves out clips that
     lack a modality. ``zero`` keeps them, and each head is scored on the clips that it can predict. ``auto`` selects
-    clips as for the run's own scores, or all clips if none has every modality.
+    clips as for the run's own scores, or all clips if none has every modality. ``annotations_file`` names former
+    labels and splits of the dataset, in place of its present ones.
     """
     info = read_dataset_info(data)
+    if annotations_file:
+        info = with_annotations(data, info, annotations_file)
     trained = replace(load_trained(run, info=info), precision=precision)
     inputs = trained.inputs
     config = trained.config

@@ -76,6 +76,9 @@ def _replay_notes(config: TrainConfig, seeds: Collection[int], *, data: str, cli
         return []
     if (result.train_clips, result.fold) != (clips, config.fold):
         return []
+    stored = with_defaults(source.config)
+    if (stored["batch_size"], stored["sampling"]) != (config.batch_size, config.sampling):
+        return []
     if not is_copy_of_dataset(source.directory, source.config, data):
         return []
     return [

@@ -166,7 +166,7 @@ class Trainer(FormerMembers, RunState):
         if self.config.model.head_init != "regression":
             return
         if self.recorder is not None:
-            logger.info(f"{self.spec.method} seed {self.spec.seed}: fitting the heads on the frozen encoders")
+            logger.info(f"{self.recorder.progress.title}: fitting the heads on the frozen encoders")
         with self.monitor.timing("measuring"), phase("fitting the heads"):
             # A refitted head is stored without its fusion, so it must read the means of the run's own.
             fit_heads(model, self.data, self.config.loss, fits_means=model is self.model)

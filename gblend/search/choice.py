@@ -60,7 +60,9 @@ def choose(search: Search, trials: Sequence[Trial]) -> Choice | None:
         return Choice(best=RECIPE_TRIAL)
     if (difference := _difference(search, best, baseline)) is None:
         return Choice(best=best.number)
-    return Choice(best=best.number, lead=difference.mean, standard_error=difference.standard_error)
+    # An error over single clips would be too small, if they come in groups.
+    standard_error = None if difference.lacks == "known groups" else difference.standard_error
+    return Choice(best=best.number, lead=difference.mean, standard_error=standard_error)
 
 
 def recipe_trial(trials: Sequence[Trial]) -> Trial | None:
@@ -89,5 +91,5 @@ def choice_notes(choice: Choice | None) -> list[str]:
     state = "had failed" if choice.baseline == "failed" else "was unfinished"
     return [
         f"Trial {RECIPE_TRIAL}, the recipe's own schedule, {state}. So the best finished trial has won without a "
-        "comparison with it, and only that trial is scored."
+        "comparison with it, and only the winner is scored."
     ]

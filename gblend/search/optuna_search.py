@@ -34,7 +34,7 @@ class OptunaPoints(Searcher):
         points: dict[int, Sample],
         *,
         spare: Sequence[Sample],
-        make_config: Callable[[int, Sample], dict[str, Any]] = lambda number, _: {"number": number},
+        make_config: Callable[[int, Sample], dict[str, Any]],
     ) -> None:
         """Begin with the ``points`` of trials that have begun.
 

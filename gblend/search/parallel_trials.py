@@ -16,7 +16,7 @@ from gblend.workers.placement import (
     resources_of,
     without_clips,
 )
-from gblend.workers.resources import cluster_nodes
+from gblend.workers.resources import added_runs, cluster_nodes
 
 logger = logging.getLogger(__name__)
 
@@ -37,7 +37,8 @@ def with_parallel_trials(
     if can_add_nodes() and not (asked or compute.parallel_runs):
         why += "; --max-concurrent asks the autoscaler for more"
     logger.info(why)
-    in_race = compute.parallel_runs or (count if can_add_nodes() else _count_in_memory(nodes, compute, plan))
+    on_added_nodes = added_runs(compute, [plan], requested_runs=asked)
+    in_race = compute.parallel_runs or max(_count_in_memory(nodes, compute, plan), on_added_nodes)
     return replace(options, max_concurrent=count, race_runs_at_once=min(count, in_race))
 
 

@@ -14,6 +14,7 @@ from gblend.runs.identity.run_files import describe_data_change
 from gblend.runs.identity.same_work import work_changes
 from gblend.runs.identity.starting_weights import WEIGHT_CHECKSUMS
 from gblend.runs.repeated_windows import repeated_window_notes
+from gblend.schemas.run import RESULT_FILE
 from gblend.search.cuts import default_rung_fraction
 from gblend.search.recipe_spaces import RECIPE_SPACES
 from gblend.search.search_config import Search
@@ -94,8 +95,11 @@ def former_rule_notes(out: str, trials: Sequence[Trial]) -> list[str]:
     begun = read_search(out)
     if begun is None or PASS_WINDOWS not in former_rules(begun.settings_version):
         return []
-    finished = (trial for trial in trials if trial.state == "finished")
-    return repeated_window_notes(read_run(f"{trial.directory}/{RUN_DIRECTORY}") for trial in finished)
+    steps = begun.settings.get("min_epoch_steps")
+    with_passes = (trial for trial in trials if trial.trial_config.settings.get("min_epoch_steps", steps))
+    runs = (f"{trial.directory}/{RUN_DIRECTORY}" for trial in with_passes)
+    # Users delete the runs of losing trials to save space.
+    return repeated_window_notes(read_run(run) for run in runs if exists(f"{run}/{RESULT_FILE}"))
 
 
 def require_same_search(out: str, settings: Mapping[str, Any], checksums: Mapping[str, str] | None = None) -> None:

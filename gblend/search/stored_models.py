@@ -13,6 +13,7 @@ from dataclasses import replace
 
 from gblend.config import ComputeConfig
 from gblend.data.choose_window import CENTRAL
+from gblend.results.answers import LACKS
 from gblend.results.comparison_table import comparison_tables
 from gblend.results.differences import Differences
 from gblend.results.stored_predictions import StoredPredictions
@@ -25,6 +26,7 @@ from gblend.search.choice import read_trial_run
 from gblend.search.final_comparison import UNSEARCHED, WINNER
 from gblend.search.point_text import method_text
 from gblend.search.search_config import Search
+from gblend.search.trial_config import BEST_FILE
 from gblend.search.trial_files import RUN_DIRECTORY
 from gblend.search.trial_results import Trial
 from gblend.search.verdict import FinalResult, compare_rows
@@ -55,6 +57,7 @@ def score_models(search: Search, selection: Selection, *, resources: Callable[[]
             split=search.final_split,
             views=CENTRAL,
             clips_out=clip_scores_path(path),
+            annotations_file=search.recipe.annotations_file,  # Labels may have been corrected since the trials began.
         )
         write_json(path, to_json(evaluate_split(task, resources(), storage=storage)))
 
@@ -123,8 +126,13 @@ def _headline(table: ComparisonTable, selection: Selection) -> str:
         return f"The winner's model reaches {score} with one seed. It is not compared with the recipe's own schedule."
     difference = found.differences.get(UNSEARCHED)
     interval = "" if difference is None else f" ({with_interval(difference)})"
-    return (
+    sentences = [
         f"The winner's model reaches {score}, against {decimal(table.score(unsearched))} for that of the recipe's own "
         f"schedule{interval}. This compares two models of one seed, and not two schedules: another seed may change the "
         "difference. The same command without --no-retrain measures that."
-    )
+    ]
+    if difference is not None and difference.lacks not in ("", "seeds"):
+        sentences.append(LACKS[difference.lacks])
+    if difference is not None and difference.mean < 0:
+        sentences.append(f"{BEST_FILE} still has the winner; the other model is in trials/0000/run.")
+    return " ".join(sentences)

@@ -30,7 +30,7 @@ from gblend.search.trial_files import (
     trial_directory,
 )
 from gblend.search.trial_relay import DECIDED, EPOCH, OBJECTIVE, EpochResult, epoch_result
-from gblend.search.trial_results import Trial, best_trial, write_trials
+from gblend.search.trial_results import Trial, best_trial, ranked_trials, write_trials
 from gblend.search.trial_task import NoObjectiveError, TrialTask, add_trial
 from gblend.workers.restarts import TaskError, failure_kind
 from gblend.workers.run_queue import RunQueue, TimeLimitError
@@ -213,6 +213,6 @@ def trial_text(trial: Trial) -> str:
 
 
 def best_text(trials: Iterable[Trial]) -> str:
-    """Return the end of a line that names the best finished trial; empty if there is none."""
-    best = best_trial(trials)
+    """Return the end of a line that names the best finished trial; of equal ones, the first."""
+    best = min(ranked_trials(trials), key=lambda trial: (-trial.objective, trial.number), default=None)
     return "" if best is None else f"; best so far: trial {best.number}, {best.objective:.3f}"

@@ -34,8 +34,8 @@ GPU_CHOICES = "gpu_choices"
 """Key in ``about`` for the settings that ``--gpus`` chose in the search.
 The schedule omits them, to suit any GPUs."""
 
-IS_FINISHED = "is_finished"
-"""Key in ``about`` that marks a search as finished although it lists no final runs, because none were asked for."""
+FINISHED_TRIALS = "finished_with_trials"
+"""Key in ``about`` for the number of trials of a search that is finished without final runs (``--no-retrain``)."""
 
 CHOICE_OF_CLIPS = names_with(TrainConfig, Role.CHOICE_OF_CLIPS)
 """Settings that a schedule omits, because a schedule also applies to other clips than those of its search."""
@@ -160,7 +160,7 @@ def schedule_notes(path: str, recipe: TrainConfig) -> list[str]:
         )
     if posixpath.basename(path) == CHEAPEST_FILE:  # Only best.json lists the runs of the final comparison.
         about = read_optional(path.removesuffix(CHEAPEST_FILE) + BEST_FILE).get("about", {})
-    if about.get("runs") == {} and not about.get(IS_FINISHED):
+    if about.get("runs") == {} and not about.get(FINISHED_TRIALS):
         notes.append(f"{path} is of an unfinished search, whose winner may change; repeat `gblend tune` to finish it")
     return notes
 

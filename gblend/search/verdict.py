@@ -173,7 +173,7 @@ def _winner_text(selection: Selection) -> str:
     choice = selection.choice
     scored = f"{metric_text(winner.metric)} on {winner.split}"
     if selection.keeps_recipe:
-        why = "No trial has met the recipe's schedule on further seeds yet"
+        why = "No trial has been compared with the recipe's schedule yet"
         if race is not None:
             why = f"No trial has a lead on {winner.split} with {seeds_text(len(race.seeds), 'seed')}"
         elif choice is not None:
@@ -195,7 +195,7 @@ def _why_recipe_stays(choice: Choice, *, split: str) -> str:
     if choice.best == RECIPE_TRIAL:
         return f"No finished trial scores higher on {split} than trial {RECIPE_TRIAL}"
     if choice.standard_error is None:
-        return f"The lead of trial {choice.best} on {split} has no standard error, which needs several groups of clips"
+        return f"The lead of trial {choice.best} on {split} has no standard error, which needs several known groups"
     return f"Trial {choice.best} leads on {split} by only {_lead_text(choice)}"
 
 

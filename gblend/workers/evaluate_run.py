@@ -42,6 +42,8 @@ class EvaluationTask:
     precision: Precision = "fp32"
     clips_out: str = ""
     """File for the scores of every clip; empty if they are not saved."""
+    annotations_file: str = ""
+    """The dataset's table of labels and splits; empty for its present one."""
 
     @property
     def title(self) -> str:
@@ -63,7 +65,16 @@ class EvaluationTask:
 
     def open(self, loader: LoaderSettings | None) -> tuple[TrainedNetwork, SplitData]:
         """Load the run and open the split (`gblend.runs.evaluation.open_evaluation`)."""
-        return open_evaluation(self.run, self.data, self.split, self.views, loader, self.missing, self.precision)
+        return open_evaluation(
+            self.run,
+            self.data,
+            self.split,
+            self.views,
+            loader,
+            self.missing,
+            self.precision,
+            annotations_file=self.annotations_file,
+        )
 
 
 def evaluate_on_cluster(task: EvaluationTask, compute: ComputeConfig, *, storage: str, report: Report) -> SplitScores:

@@ -135,10 +135,9 @@ def runs_on_added_nodes(
     in_memory = count_fitting_workers(without_clips(nodes, compute, plans), with_memory)
     if compute.parallel_runs is not None or in_memory < count_fitting_workers(nodes, worker):
         return 0
-    most = wanted
-    if gpus is not None and compute.gpus_per_worker > 0:
-        most = _workers_on_gpus(gpus, compute) // compute.world_size
-    return min(wanted, most, sum(plan.pending for plan in plans))
+    if gpus is None or compute.gpus_per_worker == 0:
+        return wanted
+    return min(wanted, _workers_on_gpus(gpus, compute) // compute.world_size)
 
 
 def _workers_on_gpus(gpus: float, compute: ComputeConfig) -> int:

@@ -11,7 +11,7 @@ import ray
 
 from gblend.config import ComputeConfig
 from gblend.errors import InputError
-from gblend.process.machine_limits import can_add_nodes, read_node_limits
+from gblend.process.machine_limits import can_add_nodes, read_gpu_limit
 from gblend.process.reservation import own_reservation
 from gblend.runs.plan import Plan
 from gblend.workers.in_trial import nodes_beside_trials, trial_bundles
@@ -80,8 +80,8 @@ def most_gpus() -> float | None:
 
     Nodes may have joined beside those of the autoscaler, so it is at least the present number.
     """
-    limits = read_node_limits()
-    return None if limits is None else float(max(limits.gpus, sum(node.get("GPU", 0) for node in cluster_nodes())))
+    limit = read_gpu_limit()
+    return None if limit is None else float(max(limit, sum(node.get("GPU", 0) for node in cluster_nodes())))
 
 
 def count_runs_at_once(
@@ -89,10 +89,15 @@ def count_runs_at_once(
 ) -> tuple[int, str | None]:
     """Return `runs_at_once` on these nodes, or more if an autoscaler can add the nodes for ``requested_runs``."""
     count, hint = runs_at_once(nodes, compute, plans)
-    if requested_runs and can_add_nodes():
-        added = runs_on_added_nodes(cluster_nodes(), compute, plans, wanted=requested_runs, gpus=most_gpus())
-        count = max(count, added)
-    return count, hint
+    added = min(added_runs(compute, plans, requested_runs=requested_runs), sum(plan.pending for plan in plans))
+    return max(count, added), hint
+
+
+def added_runs(compute: ComputeConfig, plans: Sequence[Plan], *, requested_runs: int | None) -> int:
+    """Return `runs_on_added_nodes` for the connected cluster; 0 if it cannot grow."""
+    if not requested_runs or not can_add_nodes():
+        return 0
+    return runs_on_added_nodes(cluster_nodes(), compute, plans, wanted=requested_runs, gpus=most_gpus())
 
 
 def this_node() -> Resources:

@@ -45,6 +45,19 @@ def test_the_trials_leave_time_for_the_race(search):
     assert all(part in search.limited.to_text() for part in ("with 3 seeds", "Unfinished", "larger --time-limit-s"))
 
 
+def test_without_retraining_they_use_all_of_it(search, tmp_path, monkeypatch):
+    """As above, but here the first two trials leave one minute, which is less than any race is given."""
+    now_s = time.monotonic()
+    is_late = (tmp_path / "trials/0001/end.json").exists
+    monkeypatch.setattr(
+        "gblend.search.budget.time", SimpleNamespace(monotonic=lambda: now_s + (DAY_S - 60) * is_late())
+    )
+    result = search.tune(out=tmp_path, retrain=False, final_seeds=(1, 2, 3), time_limit_s=DAY_S)
+    assert "running" not in result.trials["state"].to_pylist()
+    assert (len(result.trials), result.notes) == (8, ())
+    assert result.best_config.optim.learning_rate == 4e-3
+
+
 def test_the_search_finds_a_higher_rate_and_beats_what_train_gives(search, tmp_path):
     plain = gb.fit(
         search.data, search.config, method="online", seed=1, out=tmp_path, compute=gb.ComputeConfig(in_process=True)

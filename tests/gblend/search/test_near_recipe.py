@@ -57,7 +57,7 @@ def test_grids_and_optuna_start_from_the_recipe_too(tmp_path):
     near, grid = (draw_points(search, replace(OPTIONS, search=name, samples=99)) for name in ("random", "grid"))
     assert [at for at, each in enumerate(grid) if each.point == near[0].point] == [0]
     suggested = {}
-    OptunaPoints(search, suggested, spare=near).suggest("first")
+    OptunaPoints(search, suggested, spare=near, make_config=lambda *_: {}).suggest("first")
     assert suggested == {0: near[0]}
 
 

@@ -89,7 +89,7 @@ def test_a_bad_trial_stops_and_failed_ones_are_named_and_continued_by_the_same_c
     monkeypatch.setattr(TrialCallback, "on_trial_start", record)
     trials = run_search(search, options, workers=[worker])
     assert configs == [{"number": trial.number, **trial.trial_config.to_json()} for trial in trials]
-    assert all(line.endswith("; best so far: trial 0, 0.900") for line in lines if line.startswith("["))
+    assert sum(line.endswith("; best so far: trial 0, 0.900") for line in lines) == 4
     table = pq.read_table(tmp_path / "trials.parquet").to_pydict()
     assert table["state"] == ["finished", "failed", "stopped", "failed"]
     assert (table["epochs"], table["failure"]) == ([EPOCHS, 0, 5, 0], ["", "error", "", "storage"])

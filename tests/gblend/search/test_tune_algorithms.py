@@ -100,7 +100,7 @@ def test_optuna_suggests_begun_points_first_and_then_every_other_point_once(tmp_
     search = make_search(tmp_path, space=f"{__name__}:nested_choices")
     spare = random_points(search.draw_trial, seed=0, count=99)
     points = {0: spare[7]}
-    searcher = OptunaPoints(search, points, spare=spare)
+    searcher = OptunaPoints(search, points, spare=spare, make_config=lambda number, _: {"number": number})
     for number in range(15):
         assert searcher.suggest(str(number)) == {"number": number}
         searcher.on_trial_complete(str(number), {OBJECTIVE: points[number].point["width"]})

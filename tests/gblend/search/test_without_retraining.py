@@ -7,9 +7,12 @@ from functools import partial
 from pathlib import Path
 
 import numpy as np
+import pyarrow as pa
+import pyarrow.parquet as pq
 import pytest
 
 import gblend as gb
+from gblend.api import tuning
 from gblend.jobs.cli import main
 from gblend.search.trial_config import schedule_notes
 from gblend.search.winner import read_about
@@ -88,7 +91,7 @@ def test_the_search_counts_as_finished_wherever_it_is_used(first, tmp_path):
     assert main(["report", result.path, "--out", f"{tmp_path}/page.html"]) == 0
     page = (tmp_path / "page.html").read_text()
     assert all(part in page for part in ("Stored models of the trials", "trial 2: probe-free (winner)", "one seed"))
-    assert not re.search("new seeds|is missing|[uU]nfinished|>tracked<", page)
+    assert not re.search("new seeds|no final score|[uU]nfinished|>tracked<", page)
     assert (result.best_method, result.trials["method"].to_pylist()) == ("tracked", ["online", "tracked", "tracked"])
 
 
@@ -126,7 +129,7 @@ def test_without_a_finished_first_trial_the_best_one_wins_and_is_scored_alone(tu
     result = tune(retrain=False, time_limit_s=1e-3)
     assert result.best_run.path.endswith("trials/0002/run")
     assert [path.name for path in Path(result, "scores").glob("*.json")] == ["0002.json"]
-    assert any(state in note and "only that trial is scored" in note for note in result.notes)
+    assert any(state in note and "only the winner is scored" in note for note in result.notes)
     assert bool(schedule_notes(result.path, CONFIG)) == (state == "unfinished")
 
 
@@ -138,6 +141,27 @@ def test_a_custom_space_takes_its_best_trial_and_scores_only_that(tune, tmp_path
     assert best != 0
     assert result.best_config.optim.learning_rate == 1e-2
     assert [path.name for path in Path(result, "scores").glob("*.json")] == [f"{best:04d}.json"]
+
+
+def test_the_models_are_scored_with_the_labels_that_the_search_began_with(tmp_path, monkeypatch):
+    table = {"id": [f"clip{at}" for at in range(360)], "split": np.repeat(["train", "val", "test"], 120)}
+    table |= {name: list(values) for name, values in FEATURES.items()}
+
+    def preprocess(labels):
+        pq.write_table(pa.table({**table, "label": [f"class{label}" for label in labels]}), tmp_path / "clips.parquet")
+        clips = gb.Manifest.from_table(tmp_path / "clips.parquet", videos=tmp_path / "clips.parquet")
+        return gb.preprocess(clips, out=tmp_path / "data")
+
+    def train_and_relabel(*arguments):
+        trials = run_trials(*arguments)
+        preprocess(np.where(table["split"] == "test", (LABELS + 1) % 4, LABELS))
+        return trials
+
+    train_trials_here(monkeypatch)
+    run_trials = tuning.run_trials
+    monkeypatch.setattr(tuning, "run_trials", train_and_relabel)
+    gb.tune(preprocess(LABELS), CONFIG, num_samples=1, retrain=False, out=tmp_path / "out")
+    assert json.loads((tmp_path / "out/scores/0000.json").read_text())["heads"]["fused"]["metrics"]["accuracy"] > 0.5
 
 
 def race_of(search):
@@ -153,6 +177,7 @@ def test_a_race_that_cannot_end_is_not_begun_and_the_advised_limit_has_room_for_
     assert trained_runs(result.path) == trials
     assert not Path(result, "race").exists()
     assert result.verdict == first[1].verdict
+    assert schedule_notes(result.path, CONFIG) == []
     assert f"it takes about {race_s:,.0f} s" in result.notes[-1]
     assert "--no-retrain" in result.notes[-1]
     assert 1.25 * race_s < int(re.search(r"--time-limit-s (\d+)", result.notes[-1])[1]) < 1.5 * race_s

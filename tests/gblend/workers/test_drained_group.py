@@ -12,6 +12,7 @@ from benchmarks.shared.job import environment
 from benchmarks.shared.nodes import simulated_nodes
 from gblend.config import ComputeConfig
 from gblend.networks import distributed
+from gblend.process.logs import redirect_log
 from gblend.ray_internals.access import LOOPBACK_ENVIRONMENT
 from gblend.workers.ray_group import RayGroup
 from gblend.workers.session import connect
@@ -41,12 +42,14 @@ def wait_until(is_reached):
 def drive(storage):
     """Print where a group works, when it waits for a node, and where it works then."""
     compute = ComputeConfig(workers=WORKERS, restarts=0)  # So only Ray Train can replace its workers.
+    lines = []
     with connect(), listen_to_workers(compute) as listener:
         group = RayGroup("", compute=compute, listener=listener, storage=storage)
         group.start()
         print(group.run(Where(), print), flush=True)
-        wait_until(lambda: not listener.workers)
-        print(listener.waits(len(listener.requested), 0), flush=True)
+        with redirect_log(lines.append):
+            wait_until(lambda: lines)
+        print(lines[0], flush=True)
         wait_until(lambda: listener.workers)
         time.sleep(5)  # All new workers have asked for a task.
         print(group.run(Where(), print), flush=True)

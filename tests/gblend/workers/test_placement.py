@@ -95,10 +95,8 @@ EIGHT_GPUS = {"workers": 8, "gpus_per_worker": 1.0}
     ],
 )
 def test_an_autoscaler_is_asked_for_the_runs_that_memory_and_its_limit_allow(nodes, compute, gpus, runs):
-    planned = tuple(PlannedRun(spec=RunSpec(method="equal", seed=seed), directory="") for seed in range(6))
-    plan = Plan(data="", config=TrainConfig(name="test"), runs=planned, memory_bytes=2_000_000_000)
+    plan = Plan(data="", config=TrainConfig(name="test"), runs=(), memory_bytes=2_000_000_000)
     assert runs_on_added_nodes(nodes, ComputeConfig(**compute), [plan], wanted=4, gpus=gpus) == runs
-    assert runs_on_added_nodes(nodes, ComputeConfig(**compute), [plan], wanted=9, gpus=None) in (0, len(planned))
 
 
 @pytest.mark.parametrize(

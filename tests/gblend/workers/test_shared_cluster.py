@@ -21,7 +21,7 @@ from gblend.process.machine_limits import count_cores, limit_cpus
 from gblend.process.reservation import Reservation
 from gblend.runs.plan import Plan, PlannedRun
 from gblend.workers.actor_pool import find_gpu_places, spread_rows
-from gblend.workers.resources import cluster_nodes, count_runs_at_once, free_nodes, require_room, wait_text
+from gblend.workers.resources import cluster_nodes, count_runs_at_once, free_nodes, most_gpus, require_room, wait_text
 from tests.support.media import ordinary_clip
 
 NODES = {
@@ -97,6 +97,19 @@ def test_more_gpus_than_an_autoscaler_may_add_are_refused_before_it_starts_a_nod
             InputError, match="needs 8 GPUs, and the autoscaler may grow the cluster to 4; use --gpus 4"
         ):
             check(too_many)
+
+
+@pytest.mark.parametrize(
+    ("resources", "most_nodes", "gpus"), [({"GPU": 4}, 20, 16), ({"GPU": 4}, 1, 4), ({"CPU": 8}, 20, 3), ({}, 20, None)]
+)
+def test_the_limit_of_gpus_is_known_only_if_all_node_types_have_resources(
+    autoscaler, tmp_path, resources, most_nodes, gpus
+):
+    """Three GPUs have joined already."""
+    types = {"head": {"resources": {}}, "node": {"resources": resources, "max_workers": 4}}
+    cluster = {"head_node_type": "head", "available_node_types": types, "max_workers": most_nodes}
+    (tmp_path / "ray_bootstrap_config.yaml").write_text(json.dumps(cluster))
+    assert most_gpus() == gpus
 
 
 @pytest.mark.parametrize(("requested", "growing", "fixed"), [(None, 3, 3), (1, 3, 3), (5, 5, 3), (9, 6, 3)])
