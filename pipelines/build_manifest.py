@@ -75,6 +75,21 @@ def find_conflicts(
     return dict(sorted(conflicts.items()))
 
 
+def find_contested(
+    annotations: Annotations, clip_id: Any, repeats: np.ndarray, firsts: np.ndarray
+) -> dict[int, BadRow]:
+    """Find all rows of the clip ids that have different labels. Nothing tells which of them is that of the file."""
+    differs = np.zeros(len(repeats), bool)
+    for task in annotations.tasks:
+        first_cells, repeat_cells = (annotations.table[task.column].take(at).to_pylist() for at in (firsts, repeats))
+        differs |= np.array([first != repeat for first, repeat in zip(first_cells, repeat_cells, strict=True)], bool)
+    positions = np.union1d(firsts[differs], repeats[np.isin(firsts, firsts[differs])]).tolist()
+    return {
+        at: annotations.bad_row(at, f"another row gives {clip_id[at].as_py()!r} another label, so both are left out")
+        for at in positions
+    }
+
+
 def _with_class_names(value: Any, task: Task | None) -> Any:
     """Replace class indices by class names in a cell of a label column."""
     if task is None or value is None:
@@ -125,6 +140,7 @@ def build_manifest(
     copies: Mapping[str, str] | None = None,
     media: MediaRoot | None = None,
     lengths: SourceLengths | None = None,
+    is_public: bool = False,
 ) -> tuple[pa.Table, ManifestReport]:
     """Return the manifest of all annotated clips whose file exists, and a report.
 
@@ -134,6 +150,7 @@ def build_manifest(
     frames without an annotated rate. ``lengths`` are compared with the annotated lengths.
 
     A row that repeats an earlier one exactly is left out. A row with the same clip id but other contents is a bad row.
+    The user cannot correct annotations that are public, so their clips with several different labels are left out.
     """
     paths = to_paths(files)
     table = annotations.table
@@ -148,14 +165,20 @@ def build_manifest(
     clip_id = fill_missing(to_array(table["clip_id"]), make_clip_ids(uri, table["start_s"], table["end_s"]))
     repeats, firsts = repeated_rows(clip_id)
     release_memory()
+    contested = find_contested(annotations, clip_id, repeats, firsts) if is_public else {}
+    is_settled = ~np.isin(repeats, [*contested])
+    repeats, firsts = repeats[is_settled], firsts[is_settled]
     conflicts = find_conflicts(annotations, uri, clip_id, repeats, firsts)
     if conflicts and bad_rows == "refuse":
         raise ConflictingRowsError(str(next(iter(conflicts.values()))))
     unique = np.ones(table.num_rows, bool)
     unique[repeats] = False
+    unique[list(contested)] = False
     rates_hz, bad_rates = frame_rates(annotations, uri, unique & exists, media or MediaRoot())
     unique[list(bad_rates)] = False
     kept = np.flatnonzero(unique & exists)
+    if contested:
+        check_bad_rows([*contested.values()], sources=annotations.sources, has_good=len(kept) > 0, bad_rows="report")
     if bad_rates:
         check_bad_rows([*bad_rates.values()], sources=annotations.sources, has_good=len(kept) > 0, bad_rows=bad_rows)
     rates = pa.array(rates_hz[kept], from_pandas=True)  # NaN becomes null.
@@ -210,7 +233,7 @@ def build_manifest(
         duplicates=(*annotations.duplicates, *duplicates),
         ignored=_sorted_names(paths.filter(pa.array(unused))),
         other_files=count_other_files(paths.filter(pa.array(~used & ~unused))),
-        bad=(*annotations.bad, *conflicts.values(), *bad_rates.values()),
+        bad=(*annotations.bad, *contested.values(), *conflicts.values(), *bad_rates.values()),
         window_s=window_s,
         short=tuple(kept_id.filter(pa.array(length_s < window_s)).to_pylist()),
         ambiguous=ambiguous,
@@ -218,6 +241,7 @@ def build_manifest(
         histogram=histogram,
         notes=(
             *annotations.notes,
+            *counted(len(contested), "rows are left out as bad rows, because they give one clip different labels"),
             *audio.notes,
             *source_notes,
             *_lost_splits(annotations, exists),

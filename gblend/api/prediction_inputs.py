@@ -52,8 +52,13 @@ def media_root(videos: PathLike | None, *, follow_links: bool, frame_rate: float
     return MediaRoot(url=path_text(videos or ""), follow_links=follow_links, frame_rate_hz=frame_rate)
 
 
-def open_inputs(given: Any, trained: TrainedNetwork, media: MediaRoot, *, limits: DecodeLimits) -> Inputs:
-    """Return the clips of any form that `Run.iter_predictions` takes. ``media`` has a URL if the user gave a root."""
+def open_inputs(
+    given: Any, trained: TrainedNetwork, media: MediaRoot, *, limits: DecodeLimits, pairs_later: bool = False
+) -> Inputs:
+    """Return the clips of any form that `Run.iter_predictions` takes. ``media`` has a URL if the user gave a root.
+
+    For ``pairs_later``, see `find_sources`.
+    """
     given = expand_patterns(given)
     is_records = isinstance(given, list) and bool(given) and all(isinstance(row, Mapping) for row in given)
     is_batch = isinstance(given, Mapping) and "path" in given and "path" not in trained.inputs.columns  # Of Ray Data.
@@ -72,7 +77,7 @@ def open_inputs(given: Any, trained: TrainedNetwork, media: MediaRoot, *, limits
     elif isinstance(given, Mapping) or _is_numbers(given):
         inputs = _of_arrays(given, trained)
     else:
-        sources, total = find_sources(given, media, tensors=bool(trained.inputs.not_in_videos))
+        sources, total = find_sources(given, media, tensors=bool(trained.inputs.not_in_videos), pairs_later=pairs_later)
         inputs = Inputs(sources=sources, total=total)
     if inputs.sources is not None:
         checked = _readable(inputs.sources, trained)

@@ -86,7 +86,7 @@ class PredictionMixin(RunModels):
         require_device(device, may_be_remote=False)
         model, job = self._load(device, precision, data, limits, raft_weights)
         media = media_root(videos, follow_links=follow_links, frame_rate=frame_rate)
-        inputs = open_inputs(files, model.trained, media, limits=limits)
+        inputs = open_inputs(files, model.trained, media, limits=limits, pairs_later=True)
         return predict_inputs(inputs, model, job, windows)
 
     def write_predictions(

@@ -24,6 +24,7 @@ from gblend.scoring.compared_by import chosen_metric, measured_by
 from gblend.scoring.guessing import guess
 from gblend.scoring.head_outputs import HeadOutputs
 from gblend.scoring.predictors import score
+from gblend.scoring.unscored_classes import unscored_class_notes
 
 
 def model_scores(unseen: UnseenClips, config: TrainConfig, tasks: Mapping[str, Task]) -> tuple[ModelScore, ...]:
@@ -43,8 +44,12 @@ def model_scores(unseen: UnseenClips, config: TrainConfig, tasks: Mapping[str, T
         guessed = guess([labels], name)
         classes, unscored = tasks[key].classes, unseen.one_group.get(key, [])
         warnings = [*prediction_warnings(log_probs, labels, classes, value=value, guess=guessed, unscored=unscored)]
+        has_clip = class_masks(labels, len(classes)).sum(axis=0) > 0
+        if set(np.flatnonzero(~has_clip)) - {*unscored}:  # The next warning explains these.
+            notes = unscored_class_notes(tasks[key], has_clip, metric=name, split="scored")
+            warnings += [ScoreWarning(kind="unscored-classes", text=note) for note in notes]
         if unscored:
-            are_left_out = not class_masks(labels, len(classes))[:, unscored].any()
+            are_left_out = not has_clip[unscored].any()
             warnings.append(one_group_warning([classes[at] for at in unscored], are_left_out=are_left_out))
         result = ModelScore(
             task=key,

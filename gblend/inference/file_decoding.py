@@ -25,6 +25,7 @@ from gblend.pipelines.decoding.clip_types import (
     SourceRequest,
     VideoLength,
 )
+from gblend.pipelines.decoding.downloads import keep_download
 from gblend.pipelines.decoding.pair_sampler import HELD_S
 from gblend.pipelines.decoding.stored_shape import stored_count
 from gblend.pipelines.decoding.subprocess_client import DecoderClient, in_order
@@ -74,6 +75,18 @@ class FileDecoder:
 
     def decode(self, sources: Sequence[Source], decoder: DecoderClient) -> Iterator[DecodedFile]:
         """Decode the clips of one file in a separate process."""
+        lookup = sources[0].lookup
+        # Looking first saves a second pass over each video of a folder of pairs.
+        if lookup is None or lookup.finder.expects_pair:
+            yield from self._decode([source.paired() for source in sources], decoder)
+            return
+        with keep_download(sources[0].entry):
+            decoded = [*self._decode(sources, decoder)]
+            if not all(map(_has_own_audio, decoded)) and (paired := [each.paired() for each in sources])[0].audio:
+                decoded = [*self._decode(paired, decoder)]
+        yield from decoded
+
+    def _decode(self, sources: Sequence[Source], decoder: DecoderClient) -> Iterator[DecodedFile]:
         if not sources[0].entry.uri:
             yield from (source.failure or EMPTY_FOLDER for source in sources)
             return
@@ -196,6 +209,14 @@ class FileDecoder:
         return [
             replace(clip, start_s=at_s, end_s=min(at_s + cut.length_s, zero_s + cut.duration_s)) for at_s in starts_s
         ]
+
+
+def _has_own_audio(decoded: DecodedFile) -> bool:
+    """Whether no part of a clip would take its audio from another file."""
+    if isinstance(decoded, ClipFailure):
+        return False
+    clips = decoded.clips if isinstance(decoded, DecodedWindows) else [decoded]
+    return all(clip.presence["has_audio"] and not clip.presence["silent"] for clip in clips)
 
 
 def _breaks_off(window: EncodedClip) -> bool:

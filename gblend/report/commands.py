@@ -37,7 +37,7 @@ from gblend.schedule import late_changes
 from gblend.schemas.features import STORED_MODALITIES
 from gblend.schemas.heads import FUSED
 from gblend.schemas.layout import CLIPS_FILE
-from gblend.schemas.run import CONFIG_FILE
+from gblend.schemas.run import CONFIG_FILE, RunResult
 from gblend.schemas.task import NO_EVENT
 from gblend.storage.dataset_files import find_dataset_info, read_dataset_info, read_shard_table
 from gblend.storage.documents import read_object
@@ -69,6 +69,8 @@ def train_commands(runs: Sequence[FinishedRun]) -> list[str]:
         flags = changed_flags(run.config)
         if flags is not None and run.config.get("data"):
             workers = () if run.result.workers == ComputeConfig().world_size else ("--workers", str(run.result.workers))
+            # ``--gpus`` would choose the precision and the micro-batches again.
+            workers += ("--gpus-per-worker", "1") if _has_used_gpus(run.result) else ()
             groups.setdefault((run.config[BASE_RECIPE], run.config["data"], tuple(flags), workers), []).append(run)
     lines = []
     for (recipe, data, _, workers), group in groups.items():
@@ -248,6 +250,17 @@ def example_file(data: str) -> str:
         if uris and all(uri.lower().endswith(extensions) for uri in uris):
             return name
     return "video.mp4"
+
+
+def compute_of(result: RunResult) -> ComputeConfig:
+    """Return the workers or the GPUs that have trained a run. Its result does not tell whether workers shared a GPU."""
+    if _has_used_gpus(result):
+        return ComputeConfig(gpus=result.workers)
+    return ComputeConfig(workers=result.workers if result.workers > 1 else None)
+
+
+def _has_used_gpus(result: RunResult) -> bool:
+    return any("cuda" in environment for environment in result.environments)
 
 
 def compute_flags(compute: ComputeConfig) -> list[str]:

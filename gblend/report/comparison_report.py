@@ -3,13 +3,13 @@
 from collections.abc import Sequence
 from itertools import combinations
 
-from gblend.config import ComputeConfig, InputConfig
+from gblend.config import InputConfig
 from gblend.config.settings import differing_settings, with_settings
 from gblend.config.versions import BASE_RECIPE, VERSION_KEY
 from gblend.data.dataset_summary import summarize_dataset
 from gblend.errors import InputError
 from gblend.process.invocation import current_invocation
-from gblend.report.commands import next_commands, train_commands
+from gblend.report.commands import compute_of, next_commands, train_commands
 from gblend.report.defaults import CLIPS_PER_SPLIT, TITLE
 from gblend.report.model_report import ModelReport
 from gblend.report.run_mistakes import load_mistakes
@@ -99,7 +99,7 @@ def _next_steps(run: FinishedRun, data: str) -> list[str]:
         run,
         data=data or run.config.get("data", "data"),
         out=f"{comparison}/best" if runs else f"{run.directory}-best",
-        compute=ComputeConfig(workers=None if run.result.workers == 1 else run.result.workers),
+        compute=compute_of(run.result),
     )
 
 

@@ -14,7 +14,7 @@ from gblend.methods import RunSpec, Tracked
 from gblend.methods.gradient_blending import PROBE_FREE, ProbeFree
 from gblend.methods.names import base_name
 from gblend.methods.own_settings import join_settings, own_names, own_settings
-from gblend.report.commands import compute_flags
+from gblend.report.commands import compute_flags, compute_of
 from gblend.results.answers import has_unrecovered_loss
 from gblend.results.comparison import ComparisonResult
 from gblend.results.table import BEST_SINGLE, NAIVE
@@ -52,7 +52,7 @@ def with_next_comparison(
     if file := _former_annotations(naive, data):
         words += ["--annotations-file", file]
     words += to_flags(_shared_values(naive, result.runs))
-    words += compute_flags(compute or ComputeConfig(workers=naive.result.workers if naive.result.workers > 1 else None))
+    words += compute_flags(compute or compute_of(naive.result))
     return replace(result, advice=replace(result.advice, next_comparison=shlex.join(words)))
 
 

@@ -10,7 +10,7 @@
           choice.py              which method to use
           answers.py             its three answers, in sentences
         predictor_scores.py      scores of the same models by every predictor
-        run_notes.py             what else readers must know about the runs, such as underfitting.py
+        run_notes.py             what else readers must know, such as underfitting.py and class_coverage.py
       comparison.py              again, `ComparisonResult.to_text`: the advice, then the tables (table_columns.py)
       api/comparison.py          the page (`gblend.report`), with the curves and estimates of method_runs.py
     jobs/compare.py              prints the text, and the path of the page

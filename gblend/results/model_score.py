@@ -70,6 +70,7 @@ class ScoreWarning:
         "trained-on",
         "perhaps-trained-on",
         "unknown-classes",
+        "unscored-classes",
         "not-predicted",
     ]
     text: str

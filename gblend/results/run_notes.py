@@ -16,6 +16,7 @@ from gblend.errors import InputError
 from gblend.methods import RunSpec, method_of_row, method_order
 from gblend.methods.names import name_in_row
 from gblend.methods.planning import METHOD_SETTINGS
+from gblend.results.class_coverage import class_coverage_notes
 from gblend.results.text_format import join_words
 from gblend.results.underfitting import underfitting
 from gblend.runs.divergence import TRY_AGAIN, can_try_again
@@ -55,7 +56,7 @@ def notes_on(runs: Sequence[FinishedRun]) -> tuple[str, ...]:
     for shared in alike.values():
         count = f"In {_count_runs([method for method, _ in shared])}, such as " if len(shared) > 1 else ""
         notes.append(count + shared[0][1])
-    return (*notes, *_rule_notes(runs), *repeated_window_notes(runs))
+    return (*notes, *_rule_notes(runs), *repeated_window_notes(runs), *class_coverage_notes(runs))
 
 
 def _rule_notes(runs: Sequence[FinishedRun]) -> list[str]:

@@ -22,6 +22,7 @@ from gblend.data.shared_loader import LoaderSettings, feed_from_loader
 from gblend.data.split import (
     MODALITY_TEXTS,
     choose_clips,
+    count_classes,
     left_out_notes,
     open_split,
     unknown_class_notes,
@@ -45,8 +46,10 @@ from gblend.schemas.heads import tasks_by_key
 from gblend.schemas.run import RunResult
 from gblend.scoring.clip_scores import ClipScores, read_clip_scores, write_clip_scores
 from gblend.scoring.combine_heads import MaskedLogProbs
+from gblend.scoring.compared_by import chosen_metric
 from gblend.scoring.head_outputs import HeadOutputs, average_views, join_outputs, split_refit
 from gblend.scoring.predictors import choice_of, score_heads, score_predictors
+from gblend.scoring.unscored_classes import unscored_class_notes
 from gblend.storage.dataset_files import read_dataset_info
 from gblend.storage.shard_files import ShardFiles
 from gblend.training.mixed_precision import Precision
@@ -127,7 +130,12 @@ def open_evaluation(
         notes += (f"{unlabelled} of {len(opened.clips)} {split} clips have no label: they are predicted, not scored.",)
     notes += (*trained.precision_notes, *_embedding_notes(trained, info, views))
     notes += _rule_notes(trained, opened.clips.present)
-    notes += tuple(repeated_window_notes([read_run(trained.directory)]))
+    finished = read_run(trained.directory)
+    notes += tuple(repeated_window_notes([finished]))
+    for key, task in inputs.by_key.items():
+        has_clip = np.array(count_classes(opened.clips.labels[key], len(task.classes))) > 0
+        metric = "mAP" if task.kind == "multi" else chosen_metric(finished.config)
+        notes += tuple(unscored_class_notes(task, has_clip, metric=metric, split=split))
     notes += tuple(wrong_color_notes(data, info, inputs.modalities))
     notes += unknown_class_notes(tasks_by_key(info.tasks), inputs.by_key)
     for key, count in trained.result.untrained_classes.items():

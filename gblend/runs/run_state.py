@@ -169,8 +169,9 @@ class RunState:
 
     @property
     def super_epoch(self) -> EpochRange:
-        """The current super-epoch, or the next one if none is under way."""
-        start, length = super_epoch_at(self.method.super_epochs(self.config), self.train_state.epoch)
+        """The current super-epoch, or the next one if none is under way. After the last epoch, it is the last one."""
+        lengths = self.method.super_epochs(self.config)
+        start, length = super_epoch_at(lengths, min(self.train_state.epoch, sum(lengths) - 1))
         return EpochRange(start_epoch=start, epochs=length)
 
     @property

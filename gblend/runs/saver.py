@@ -11,7 +11,7 @@ from gblend.process.phases import phase
 from gblend.process.termination import RunStoppedError, is_stop_requested
 from gblend.runs.checkpoints import CheckpointManager
 from gblend.runs.run_state import RunState
-from gblend.runs.save_rule import least_work_s, steps_between_occasions
+from gblend.runs.save_rule import DEFAULT_STEPS, least_work_s, steps_between_occasions
 from gblend.schemas.steps import StepStage
 
 logger = logging.getLogger(__name__)
@@ -66,7 +66,7 @@ class RunSaver:
         # The times of worker 0 decide, because it writes nearly all bytes.
         may_skip = (distributed.rank() > 0 or work_s < least_s) and not is_stop_requested()
         if self.checkpoints is None or not distributed.all_true(may_skip, device=self.checkpoints.device):
-            self.save(run)
+            self.save(run, is_optional=True)
             return
         if distributed.rank() == 0 and not self._skipped_steps and least_s > 2 * self._logged_loss_s:
             self._logged_loss_s = least_s + work_s + saves_s[-1]
@@ -76,9 +76,9 @@ class RunSaver:
             )
         self._skipped_steps = self.unsaved_steps
 
-    def save(self, run: RunState) -> None:
+    def save(self, run: RunState, *, is_optional: bool = False) -> None:
         """Write a checkpoint. Then raise `RunStoppedError` if any worker is asked to stop."""
-        has_trained = self.unsaved_steps > 0
+        is_by_interval = 0 < self.every_steps <= self.unsaved_steps
         self.unsaved_steps = self._skipped_steps = 0
         if self.checkpoints is None:
             return
@@ -87,22 +87,27 @@ class RunSaver:
             self.checkpoints.write(run.state_dict(), at=str(run.status))
         ended_s = time.perf_counter()
         self.saves_s[run.step_stage].append(ended_s - began_s)
-        if has_trained and self.checkpoint_every is not None and distributed.rank() == 0:
-            self._warn_if_costly(work_s=began_s - self._saved_at_s, save_s=ended_s - began_s)
+        self._working_s += began_s - self._saved_at_s
+        if is_optional and self.checkpoint_every is not None and distributed.rank() == 0:
+            self._warn_if_costly(ended_s - began_s, is_by_interval=is_by_interval)
         self._saved_at_s = ended_s
         if self._vote_on_stop():
             raise RunStoppedError(f"it was stopped and saved: {run.status}")
 
-    def _warn_if_costly(self, *, work_s: float, save_s: float) -> None:
-        self._working_s += work_s
+    def _warn_if_costly(self, save_s: float, *, is_by_interval: bool) -> None:
+        """Count a save if another ``checkpoint_every`` would avoid it. No interval avoids those after probe epochs."""
+        remedies = ["raise it"] if is_by_interval else []
+        if least_work_s(None, [save_s]) or (is_by_interval and self.every_steps < DEFAULT_STEPS):
+            remedies.append("leave it out")
+        if not remedies:
+            return
         self._saving_s += save_s
         total_s = self._working_s + self._saving_s
         if not self._has_warned and self._saving_s > max(WARNED_S, WARNED_FRACTION * total_s):
             self._has_warned = True
             logger.warning(
                 f"warning: {self.title}: checkpoints take {100 * self._saving_s / total_s:.0f} % of the time with "
-                f"--checkpoint-every {self.every_steps}; {'raise it, ' if self.every_steps else ''}leave it out, or "
-                "use faster storage"
+                f"--checkpoint-every {self.every_steps}; {', '.join(remedies)}, or use faster storage"
             )
 
     def _vote_on_stop(self) -> bool:

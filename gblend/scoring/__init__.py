@@ -9,4 +9,5 @@
 
 ``event_metrics.py`` scores events over time, ``temperature.py`` calibrates a model, and ``clip_scores.py`` makes the
 table of every clip's probabilities. ``guessing.py`` has what a model must beat to have learned anything.
+``unscored_classes.py`` has the note on a mean over only some of the classes.
 """

@@ -6,6 +6,7 @@
   applies to writing. So a public source works together with a private output.
 """
 
+import gc
 import logging
 import os
 import string
@@ -23,6 +24,7 @@ import fsspec
 import fsspec.config
 
 from gblend.errors import InputError, StoreError
+from gblend.storage.s3_ranges import forget_readers
 from gblend.storage.store_errors import (
     AZURE,
     S3,
@@ -169,7 +171,7 @@ class Client:
         raise refusal
 
     def authorized(self, request: Callable[[Any], Response]) -> Response:
-        """Make a request. If the credentials are refused, try once more with those that the user has now."""
+        """Make a request. If the credentials are refused, try again with those that the user has now."""
         fs = self.fs
         try:
             return request(fs)
@@ -182,11 +184,30 @@ class Client:
                 raise hidden from hidden.__cause__
             if not (is_object_store(fs) and is_about_credentials(error)):
                 raise
+        if not self._replace(fs):
+            fs = self._fs
+            try:
+                return request(fs)
+            except Exception as error:
+                if not is_about_credentials(error):
+                    raise
+            self._replace(fs)  # The keys have been renewed again while this client rested.
+        del fs
+        response = request(self._fs)
+        # A client of S3 holds 13 MiB in cycles, which gblend's processes may not collect for days. The first collection
+        # runs the finalizer of the old file system, which holds its session until then.
+        gc.collect()
+        gc.collect()
+        return response
+
+    def _replace(self, refused: Any) -> bool:
+        """Take another file system. Return whether it is new; otherwise another thread or `Client` has made it."""
         with _replacing_client(os.getpid()):
-            if open_fs(self._url)[0] is fs:  # Otherwise, another thread or `Client` has made a new one.
-                fs.clear_instance_cache()
+            if is_new := open_fs(self._url)[0] is refused:
+                refused.clear_instance_cache()
+                forget_readers()
             self._fs = open_fs(self._url)[0]
-        return request(self._fs)
+        return is_new
 
     def _anonymous(self) -> Any:
         if self._url.partition("://")[0] in S3:

@@ -98,6 +98,11 @@ def _reader_of(fs: Any, identity: int) -> "_Reader | None":
     return _Reader(fs) if is_plain else None
 
 
+def forget_readers() -> None:
+    """Drop all readers, which keep their file systems alive, after one of these has been replaced."""
+    _reader_of.cache_clear()
+
+
 class _Reader:
     """The clients of obstore for one file system, by bucket. Threads share them."""
 

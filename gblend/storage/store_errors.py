@@ -263,7 +263,16 @@ def is_missing(error: BaseException) -> bool:
 
     Only s3fs tells the two apart in every request. With gcsfs and adlfs, a missing bucket shows at the first write.
     """
-    return isinstance(error, FileNotFoundError | NotADirectoryError) and _error_code(error) != "NoSuchBucket"
+    is_not_found = isinstance(error, FileNotFoundError | NotADirectoryError)
+    return is_not_found and _error_code(error) != "NoSuchBucket" and not is_lost_upload(error)
+
+
+def is_lost_upload(error: BaseException) -> bool:
+    """Whether S3 no longer knows a multipart upload, which must then begin anew.
+
+    If the reply to a completion is lost, the client repeats the request, and servers such as MinIO answer like this.
+    """
+    return _error_code(error) == "NoSuchUpload"
 
 
 def is_storage_fault(error: BaseException) -> bool:
@@ -336,6 +345,8 @@ def _is_rejected(error: BaseException) -> bool:
 
 def is_permanent(error: BaseException) -> bool:
     """Whether another attempt cannot help."""
+    if is_lost_upload(error):
+        return False
     return (
         isinstance(error, FileNotFoundError) or _is_denied(error) or _is_rejected(error) or _error_code(error) in HINTS
     )
@@ -346,7 +357,8 @@ def error_text(error: BaseException) -> str:
     code = _error_code(error)
     if code in HINTS:
         return HINTS[code]
-    if isinstance(error, FileNotFoundError):  # Callers handle missing files, and gcsfs drops the reason of a 404.
+    # Callers handle missing files, and gcsfs drops the reason of a 404.
+    if isinstance(error, FileNotFoundError) and not is_lost_upload(error):
         return "there is no such bucket or container; make it or correct the URL"
     if http_status(error) == 401:
         return "access is denied (HTTP 401): the store does not know the credentials; check them, on Ray's nodes too"

@@ -11,7 +11,7 @@ from contextlib import contextmanager
 from functools import partial
 from typing import Any
 
-from gblend.storage.store_errors import S3, error_text
+from gblend.storage.store_errors import S3, error_text, is_lost_upload
 
 logger = logging.getLogger(__name__)
 
@@ -73,7 +73,8 @@ class _MultipartUpload:
             try:
                 self._request("abort_multipart_upload", UploadId=self._upload_id)
             except Exception as error:  # The caller raises the cause, which decides whether the upload is repeated.
-                logger.warning(f"warning: the parts of a failed upload stay in the bucket: {error_text(error)}")
+                if not is_lost_upload(error):
+                    logger.warning(f"warning: the parts of a failed upload stay in the bucket: {error_text(error)}")
 
     def _submit_part(self) -> None:
         self._upload_id = self._upload_id or self._request("create_multipart_upload")["UploadId"]

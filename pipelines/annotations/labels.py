@@ -10,7 +10,7 @@ import json
 import math
 import re
 from collections import Counter
-from collections.abc import Iterator, Sequence
+from collections.abc import Collection, Iterator, Sequence
 from decimal import Decimal
 from typing import Any, Literal
 
@@ -59,10 +59,12 @@ def multi_labels(
     classes: Sequence[str] | None = None,
     keys: Sequence[str] | None = None,
     where: str = "the class list",
+    dropped: Collection[str] = (),
 ) -> Labels:
-    """Convert a column with any number of labels per cell. The last three arguments are as for `single_labels`.
+    """Convert a column with any number of labels per cell. The list of classes is given as for `single_labels`.
 
     The kind ``multi`` makes a multi-label task. ``auto`` does so only if a cell has several labels, or is `NO_CLASS`.
+    The ``dropped`` labels are no classes, and make no row bad.
     """
     chunks = _split_cells(rows[column], separator)
     if classes is None:
@@ -77,7 +79,8 @@ def multi_labels(
     for positions, labels in chunks:
         index = pc.index_in(labels, key_set)
         known = to_mask(pc.is_valid(index))
-        unknown[positions[~known]] = True
+        is_dropped = to_mask(pc.is_in(labels, pa.array([*dropped], pa.string())))
+        unknown[positions[~known & ~is_dropped]] = True
         positions, codes = positions[known], code_of_key.take(index.drop_null()).to_numpy()
         # A label that is repeated in a cell counts once.
         _, first = np.unique(positions * len(key_set) + codes, return_index=True)
@@ -98,6 +101,18 @@ def multi_labels(
         pa.array(offsets), pa.array(codes, pa.int32()), mask=pa.array((counts == 0) & ~no_class)
     )
     return Labels(task=Task(name=task, kind="multi", classes=tuple(classes)), column=lists)
+
+
+def count_labels(cells: Any, *, separator: str) -> Counter[str]:
+    """Count how often each label occurs in a column with any number of labels per cell.
+
+    >>> count_labels(pa.chunked_array([["a, b", "", "a"]]), separator=",")
+    Counter({'a': 2, 'b': 1})
+    """
+    counts = Counter[str]()
+    for _, labels in _split_cells(cells, separator):
+        counts.update({each["values"]: each["counts"] for each in pc.value_counts(labels).to_pylist()})
+    return counts
 
 
 def absent_classes(labels: Labels) -> list[str]:

@@ -229,6 +229,12 @@ class AnnotationRows:
             self.rejected[int(position)] = self.bad[-1]
         self.good[mask] = False
 
+    def leave_out(self, is_unwanted: Any) -> int:
+        """Leave rows out without making them bad. Return how many good rows these were."""
+        mask = to_mask(is_unwanted) & self.good
+        self.good[mask] = False
+        return int(mask.sum())
+
     def require_match(self, name: str, pattern: str, reason: ReasonText) -> Any:
         """Return a column and reject rows whose cell does not match the pattern. Their cells become null."""
         text = self[name]

@@ -25,6 +25,7 @@ from gblend.pipelines.annotations.text_files import (
     BadRow,
     Text,
     open_texts,
+    plain_name,
     table_rows,
     text_lines,
     to_columns,
@@ -250,10 +251,11 @@ def json_rows(text: Text, *, what: str, bad: list[BadRow]) -> list[tuple[int, di
     lines = list(text_lines(text, what=what))
     if lines and not _is_object(lines[0][1]):
         try:
-            rows = list(_objects_in("\n".join(line for _, line in lines)))
-            return [(lines[at][0], entry) for at, entry in rows]
+            rows = [(lines[at][0], entry) for at, entry in _objects_in("\n".join(line for _, line in lines))]
         except ValueError:
             pass  # The first of several lines may be bad. The errors below name it.
+        else:
+            return rows if lines[0][1].startswith("[") else _unwrap(rows, what=what)
     rows = []
     for number, line in lines:
         try:
@@ -265,12 +267,19 @@ def json_rows(text: Text, *, what: str, bad: list[BadRow]) -> list[tuple[int, di
             rows.append((number, entry))
         else:
             bad.append(BadRow(source=what, line=number, reason=f"not a JSON object: {line[:60]!r}"))
+    return _unwrap(rows, what=what)
+
+
+def _unwrap(rows: list[tuple[int, dict[str, Any]]], *, what: str) -> list[tuple[int, dict[str, Any]]]:
+    """Return the clips of a file that is a single object, which may be one clip or hold a list of them."""
     if len(rows) != 1:
         return rows
     line, only = rows[0]
     lists = [value for value in only.values() if isinstance(value, list) and value and isinstance(value[0], dict)]
     if len(lists) == 1 and all(isinstance(entry, dict) for entry in lists[0]):
         return [(line, entry) for entry in lists[0]]  # The clips lie beside general information.
+    if any(isinstance(value, str) and is_column_name(plain_name(name)) for name, value in only.items()):
+        return rows
     if any(isinstance(value, dict) for value in only.values()) or all(isinstance(each, list) for each in only.values()):
         raise InputError(
             f"{what} is a JSON object of columns; write an object per clip, as pandas does with "

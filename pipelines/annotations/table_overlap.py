@@ -1,5 +1,6 @@
 """Clips that the user's tables have in several splits. Each stays in one split, and no other clip moves."""
 
+import shlex
 from dataclasses import replace
 from typing import Any
 
@@ -10,6 +11,7 @@ from gblend.pipelines.annotations.columns import make_clip_ids, pc, to_array, to
 from gblend.pipelines.annotations.match_files import to_plain_paths, without_root
 from gblend.pipelines.annotations.notes import WarningNote
 from gblend.pipelines.annotations.table import Annotations, BadRows
+from gblend.storage.urls import without_signatures
 
 MIN_LEFT = 3
 """With fewer files, train cannot spare one for val."""
@@ -48,6 +50,7 @@ def without_repeated_clips(clips: Annotations, *, bad_rows: BadRows) -> Annotati
         return clips
     is_repeated = to_mask(pc.is_in(keys, keys.filter(is_left_out)))
     sources = table["source"].to_numpy()
+    clips = replace(clips, notes=(*clips.notes, *_alternative_split_notes(clips, keys)))
     if bad_rows == "report":  # Existing manifests have kept the first row.
         tables = shorten([clips.sources[at] for at in np.unique(sources[is_repeated])])
         note = (
@@ -78,6 +81,34 @@ def without_repeated_clips(clips: Annotations, *, bad_rows: BadRows) -> Annotati
         notes.append(WarningNote(note))
     duplicates = (*clips.duplicates, *spans.filter(is_left_out).to_pylist())
     return replace(clips, table=table.filter(~is_left_out), duplicates=duplicates, notes=(*clips.notes, *notes))
+
+
+def _alternative_split_notes(clips: Annotations, keys: Any) -> list[str]:
+    """Return a warning if the tables divide the same clips in several ways, as the three lists of UCF101 do."""
+    codes = to_array(keys).dictionary_encode().indices.to_numpy()
+    sources = clips.table["source"].to_numpy()
+    rows = {path: codes[sources == at] for at, path in enumerate(clips.sources) if path in clips.named_splits}
+    training = [path for path in rows if clips.named_splits[path] == "train"]
+    scored = [path for path in rows if path not in training]
+
+    def overlap(one: str, other: str) -> bool:
+        return bool(np.isin(rows[one], rows[other]).any())
+
+    if len(training) < 2:
+        return []
+    first, *others = training
+    partners = [path for path in scored if not overlap(first, path)]
+    has_alternative = any(overlap(first, other) and overlap(other, path) for other in others for path in partners)
+    if not has_alternative or partners == scored:
+        return []
+    in_train = np.unique(np.concatenate([rows[path] for path in training]))
+    shared = np.isin(in_train, np.concatenate([rows[path] for path in scored])).sum()
+    flag = shlex.join(["--annotations", *map(without_signatures, [first, *partners])])
+    note = (
+        f"The tables look like alternative splits, so {shared} of the {len(in_train)} training clips are also in "
+        f"another split. To use one of them, run `gblend manifest csv` with `{flag}` and a new --out."
+    )
+    return [WarningNote(note)]
 
 
 def _contradict(clips: Annotations, keys: Any, is_repeated: np.ndarray) -> bool:

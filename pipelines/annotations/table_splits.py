@@ -17,7 +17,7 @@ from gblend.storage.patterns import expand_pattern
 from gblend.storage.table_parts import parquet_parts
 
 EVALUATION = frozenset({"eval", "evaluate", "evaluation", "holdout", "heldout"})
-"""Names of the test split, or of val beside a test table."""
+"""Names of the test split, or of val beside a test table if no other table is val."""
 
 DEVELOPMENT_WORDS = frozenset({*DEVELOPMENT, "devel"})
 """Names of val beside a training table, and otherwise of train, as in DCASE and FSD50K."""
@@ -43,8 +43,10 @@ def names_divide(paths: Sequence[str]) -> bool:
     return splits > {"train"} and "" not in splits
 
 
-def splits_of_tables(paths: Sequence[str]) -> list[str]:
+def splits_of_tables(paths: Sequence[str], *, has_val_rows: bool = False) -> list[str]:
     """Return the split in the name of each table or, if they lie in several folders, of its folder; empty for none.
+
+    ``has_val_rows``: a column of splits puts some rows into val.
 
     >>> splits_of_tables(["trainlist01.csv", "my_dev.parquet/", "test/clips.csv", "latest.csv"])
     ['train', 'val', 'test', '']
@@ -54,8 +56,10 @@ def splits_of_tables(paths: Sequence[str]) -> list[str]:
     roles = roles_of_tables(paths)
     # Beside a plain training table, ``train_val`` may be its held-out part.
     roles = [("" if "train" in roles else "train") if role == "trainval" else role for role in roles]
-    meanings = {"eval": "val" if "test" in roles else "test"}
-    meanings["dev"] = "val" if "train" in roles else "train" if {"val", "eval", "test"} & {*roles} else ""
+    meanings = {"dev": "val" if "train" in roles else "train" if {"val", "eval", "test"} & {*roles} else ""}
+    # `auto` trains its final model on val too, so a further held-out table must not join it.
+    has_val = has_val_rows or any(meanings.get(role, role) == "val" for role in roles)
+    meanings["eval"] = "val" if "test" in roles and not has_val else "test"
     return [meanings.get(role, role) for role in roles]
 
 

@@ -36,6 +36,7 @@ from gblend.pipelines.annotations.labels import (
     read_lists,
 )
 from gblend.pipelines.annotations.match_files import without_root
+from gblend.pipelines.annotations.splits import canonical_split
 from gblend.pipelines.annotations.table import OWN_PREFIX, AnnotationRows, Annotations, BadRows, Labels
 from gblend.pipelines.annotations.table_files import (
     TableFile,
@@ -120,7 +121,9 @@ def _read_each(paths: Sequence[str], **options: Any) -> list[Cells]:
 
 def _with_named_splits(tables: Sequence[Cells], paths: Sequence[str]) -> tuple[list[Cells], dict[str, str]]:
     """Add the column ``split`` to the tables that lack it, and return their splits by path."""
-    splits = splits_of_tables(paths)
+    columns_of_splits = (cells["split"] for cells, columns, _ in tables if not columns.lacks_split)
+    given = {canonical_split(name) for column in columns_of_splits for name in pc.unique(column).to_pylist() if name}
+    splits = splits_of_tables(paths, has_val_rows="val" in given)
     if not all(columns.lacks_split for _, columns, _ in tables):  # A column may give the training clips.
         roles = zip(splits, roles_of_tables(paths), strict=True)
         splits = ["" if split == "train" != role else split for split, role in roles]

@@ -5,16 +5,17 @@ too. A file that a spreadsheet or an incomplete download has damaged is refused 
 not show in every row.
 """
 
+import re
 from collections.abc import Iterator, Mapping, Sequence
 from functools import partial
 
 import pyarrow as pa
 
-from gblend.errors import InputError
+from gblend.errors import InputError, shorten
 from gblend.pipelines.annotations.class_names import by_class_number, check_classes, read_small_table
 from gblend.pipelines.annotations.columns import pc
-from gblend.pipelines.annotations.labels import multi_labels
-from gblend.pipelines.annotations.table import AnnotationRows, Annotations, BadRows, draw_validation
+from gblend.pipelines.annotations.labels import count_labels, multi_labels
+from gblend.pipelines.annotations.table import AnnotationRows, Annotations, BadRows, Labels, draw_validation
 from gblend.pipelines.annotations.text_files import (
     BadRow,
     Text,
@@ -32,6 +33,11 @@ COLUMNS = {"YTID": "id", "start_seconds": "start", "end_seconds": "end", "positi
 
 CLASS_COLUMNS = ("index", "mid", "display_name")
 """Columns of the class list."""
+
+CLASSES = 527
+
+CODE = r"/[a-z]/\w+"
+"""Matches a label code, such as ``/m/09x0r``."""
 
 
 def parse(
@@ -57,17 +63,7 @@ def parse(
     start_s, end_s = seconds_columns(rows, {"start": 1.0, "end": 1.0}).values()
     rows.reject(pc.or_(pc.is_null(start_s), pc.is_null(end_s)), lambda row: "start or end is empty")
     rows.require_spans(start_s, end_s)
-    labels = multi_labels(
-        rows,
-        "labels",
-        task,
-        separator=",",
-        kind="multi",
-        classes=list(classes.values()),
-        keys=list(classes),
-        where="the class file",
-    )
-    rows.reject(pc.is_null(labels.column), lambda row: "positive_labels is empty")
+    labels = _read_labels(rows, classes, task=task, notes=notes)
     columns = {
         "name": ids,
         "split": rows["split"],
@@ -78,6 +74,35 @@ def parse(
         "video": ids,
     }
     return rows.to_annotations(columns, [labels], matched_by="stem", notes=notes)
+
+
+def _read_labels(rows: AnnotationRows, classes: Mapping[str, str], *, task: str, notes: list[str]) -> Labels:
+    """Convert the label codes. A shortened class list selects its classes, unless a code of it may be misspelt."""
+    counts = count_labels(rows["labels"], separator=",") if len(classes) < CLASSES else {}
+    others = {code: count for code, count in counts.items() if code not in classes and re.fullmatch(CODE, code)}
+    where = "the class file"
+    if others and (absent := [code for code in classes if code not in counts]):
+        where += f", which selects no classes because no row has {shorten(absent)}; correct or remove such codes"
+        others = {}
+    labels = multi_labels(
+        rows,
+        "labels",
+        task,
+        separator=",",
+        kind="multi",
+        classes=list(classes.values()),
+        keys=list(classes),
+        where=where,
+        dropped=others,
+    )
+    if others:
+        left_out = rows.leave_out(pc.and_(pc.is_null(labels.column), pc.match_substring_regex(rows["labels"], CODE)))
+        notes.append(
+            f"the class file selects {len(classes)} classes; {sum(others.values())} labels of {len(others)} other "
+            f"classes are dropped, and {left_out} clips without a selected class are left out"
+        )
+    rows.reject(pc.is_null(labels.column), lambda row: "positive_labels is empty")
+    return labels
 
 
 def read_classes(text: Text, *, what: str) -> dict[str, str]:
@@ -149,7 +174,8 @@ def manifest(
 
     Args:
         annotations: One or more segment files (eval_segments.csv, ...). Paths or fsspec URLs.
-        classes: class_labels_indices.csv, with the index and the name of each label code.
+        classes: class_labels_indices.csv, with the index and the name of each label code. A copy with fewer rows
+            selects these classes.
         flags: Paths, names of files, and checks.
         splits: Split of each annotation file, in order. Default: taken from the file name (eval is test).
         val: Share of the training clips that become validation, in whole source videos. 0 keeps all in train.

@@ -129,18 +129,25 @@ def build(
     copies: dict[str, str] | None = None,
     drawn: Mapping[str, Any] | None = None,
     tables: Sequence[str] = (),
+    is_public: bool = True,
 ) -> BuiltManifest:
     """Match annotations with the files, and report what is missing.
 
     ``listing`` has the files below the video root, if known. ``drawn`` are the settings of a random split, and
-    ``tables`` the user's tables that give the splits.
+    ``tables`` the user's tables that give the splits. ``is_public`` is False for the user's own annotations.
     """
     listing = listing or flags.list_videos()
     checks = {name: value for name, value in asdict(flags).items() if name in CHECKS}
     with progress(f"find {annotations.table.num_rows} clips", "clips"):
         lengths = _source_lengths(listing)
         table, report = build_manifest(
-            annotations, files=listing.files, copies=copies, media=listing.root, lengths=lengths, **checks
+            annotations,
+            files=listing.files,
+            copies=copies,
+            media=listing.root,
+            lengths=lengths,
+            is_public=is_public,
+            **checks,
         )
     require_reachable(listing, table, report)
     notes = archive_notes(listing, report)

@@ -2,6 +2,7 @@
 
 from collections import Counter
 from dataclasses import replace
+from typing import Any
 
 import pyarrow as pa
 
@@ -66,7 +67,7 @@ def _csv(
     """
     clips = from_csv(annotations, default_task=task, bad_rows=flags.bad_rows, videos=flags.videos, needs_split=not test)
     drawn = {"val": val, "test": test} if clips.table["split"].null_count else None
-    clips = _with_earlier_test_split(clips, flags)
+    clips = _place_eval_tables(clips, flags)
     if len(clips.sources) > 1 and not drawn:
         clips = without_repeated_clips(clips, bad_rows=flags.bad_rows)
     tables = distinct_tables(clips.sources) if pc.count_distinct(clips.table["split"]).as_py() > 1 else []
@@ -77,25 +78,52 @@ def _csv(
         clips = draw_validation(clips, val, seed=0, known=_drawn_before(clips))
     clips = _note_independence(clips, remedy="name it in a column 'group'")
     listing = flags.list_videos(folders_of_table(clips, flags.media))
-    return build(clips, flags, listing=listing, copies=look_for_copies(listing), drawn=drawn, tables=tables)
+    copies = look_for_copies(listing)
+    return build(clips, flags, listing=listing, copies=copies, drawn=drawn, tables=tables, is_public=False)
 
 
-def _with_earlier_test_split(clips: Annotations, flags: SpanFlags) -> Annotations:
-    """Keep ``eval.csv`` in test if the existing manifest has it there, as 0.10.0 did also beside ``test.csv``."""
-    roles = zip(clips.sources, roles_of_tables(clips.sources), strict=True)
-    tables = [path for path, role in roles if role == "eval" and clips.named_splits.get(path) == "val"]
-    if not tables or not flags.out or (earlier := earlier_manifest(absolute(flags.out))) is None:
+def _place_eval_tables(clips: Annotations, flags: SpanFlags) -> Annotations:
+    """Warn if ``eval.csv`` joins ``test.csv``, and keep it where an existing manifest has it.
+
+    Beside a test table, 0.10.0 always made it test, and 0.11.0 always val.
+    """
+    roles = dict(zip(clips.sources, roles_of_tables(clips.sources), strict=True))
+    tests = [path for path, role in roles.items() if role == "test"]
+    tables = [path for path, role in roles.items() if role == "eval" and path in clips.named_splits]
+    if not (tests and tables):
         return clips
+    earlier = earlier_manifest(absolute(flags.out)) if flags.out else None
     table = clips.table
-    is_eval = pc.is_in(table["source"], pa.array(map(clips.sources.index, tables), pa.int16()))
-    is_elsewhere = pc.is_in(table["name"], to_array(table["name"].filter(pc.invert(is_eval))))
-    names = to_array(table["name"].filter(pc.and_not(is_eval, is_elsewhere)))
-    positions = find_paths(names, to_array(earlier["uri"]), root=clips.root)
-    if set(earlier["split"].take(positions[positions >= 0]).to_pylist()) != {"test"}:
-        return clips
-    table = table.set_column(table.column_names.index("split"), "split", pc.if_else(is_eval, "test", table["split"]))
-    note = f"The table {shorten(tables)} stays a part of test, where --out has it. With a new --out, it is val."
-    return replace(clips, table=table, notes=(*clips.notes, WarningNote(note)))
+    notes = []
+    joined = []
+    for path in tables:
+        named = clips.named_splits[path]
+        is_own = pc.equal(table["source"], clips.sources.index(path))
+        kept = "" if earlier is None else _earlier_split(clips, is_own, earlier)
+        if kept in ("val", "test") and kept != named:
+            splits = pc.if_else(is_own, kept, table["split"])
+            table = table.set_column(table.column_names.index("split"), "split", splits)
+            notes.append(
+                f"The table {path} stays a part of {kept}, where --out has it. With a new --out, it is {named}."
+            )
+        elif named == "test":
+            joined.append(path)
+    if joined:
+        notes.append(
+            f"The tables {shorten(tests)} and {shorten(joined)} together are test, because other clips are val. To "
+            "score only one of them, leave the other out, with a new --out."
+        )
+    return replace(clips, table=table, notes=(*clips.notes, *map(WarningNote, notes)))
+
+
+def _earlier_split(clips: Annotations, is_own: Any, earlier: pa.Table) -> str:
+    """Return the split in which a manifest has the files that only some rows name; empty unless there is one."""
+    names = clips.table["name"]
+    is_elsewhere = pc.is_in(names, to_array(names.filter(pc.invert(is_own))))
+    own = to_array(names.filter(pc.and_not(is_own, is_elsewhere)))
+    positions = find_paths(own, to_array(earlier["uri"]), root=clips.root)
+    splits = set(earlier["split"].take(positions[positions >= 0]).to_pylist())
+    return splits.pop() if len(splits) == 1 else ""
 
 
 def _note_independence(clips: Annotations, *, remedy: str) -> Annotations:
@@ -160,7 +188,7 @@ def _folder(
     clips = _note_independence(clips, remedy="add --groups with a regular expression for what their paths share")
     with progress("read the texts beside the files", "files"):
         clips = add_texts_beside(clips, listing.root, files=files)
-    return build(clips, flags, listing=listing, copies=copies, drawn=drawn)
+    return build(clips, flags, listing=listing, copies=copies, drawn=drawn, is_public=False)
 
 
 def _events(
@@ -197,7 +225,8 @@ def _events(
     videos_cut = cut_clips(found, videos, config=cut, window_s=flags.window_s, task=task, copies=copies, known=known)
     clips = replace(videos_cut.clips, drawn=SPLITS) if drawn else videos_cut.clips
     clips = _note_independence(clips, remedy="name them like match_part1.mp4, or give a table with a column 'split'")
-    return replace(build(clips, flags, listing=listing, copies=copies, drawn=drawn), events=events_csv(videos_cut))
+    built = build(clips, flags, listing=listing, copies=copies, drawn=drawn, is_public=False)
+    return replace(built, events=events_csv(videos_cut))
 
 
 def events_csv(videos: CutVideos) -> str:

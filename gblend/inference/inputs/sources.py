@@ -11,13 +11,13 @@ from collections import Counter
 from collections.abc import Iterable, Iterator, Mapping
 from contextlib import contextmanager
 from dataclasses import dataclass, replace
-from functools import cache, lru_cache
 from typing import Any
 from urllib.parse import unquote
 
 import pyarrow as pa
 
-from gblend.errors import InputError, StoreError, shorten
+from gblend.errors import InputError, shorten
+from gblend.inference.inputs.audio_beside import AudioFinder, AudioLookup, names_in_store
 from gblend.pipelines.annotations.audio_files import audio_beside, lie_beside_video
 from gblend.pipelines.annotations.files import (
     IMAGES_AND_GIF,
@@ -40,10 +40,9 @@ from gblend.pipelines.media.listing import Listing, list_root
 from gblend.pipelines.media.names import is_frame_folder, split_source, without_extension
 from gblend.pipelines.media.root import MediaEntry, MediaRoot
 from gblend.pipelines.settings import TENSOR_EXTENSIONS
-from gblend.storage.files import is_directory, list_directory, one_line_no_space
+from gblend.storage.files import is_directory, one_line_no_space
 from gblend.storage.patterns import expand_pattern, has_wildcards
 from gblend.storage.scratch import process_scratch
-from gblend.storage.store_errors import is_refused
 from gblend.storage.urls import WEB, check_url, hide_signature, whole_link
 
 logger = logging.getLogger(__name__)
@@ -79,6 +78,8 @@ class Source:
     """Where it lies. Its ``uri`` is empty for a folder without media files, and for a bad row."""
     audio: AudioFile | None = None
     """The audio file of a video, paired as `gblend manifest folder` does."""
+    lookup: AudioLookup | None = None
+    """In place of ``audio``, if nobody has looked for that yet."""
     contents: Any = None
     """The bytes, or an open file, in place of a root. The entry then only has the extension."""
     clip_id: str | None = None
@@ -110,6 +111,12 @@ class Source:
     def shared_file(self) -> tuple[MediaEntry, AudioFile | None] | None:
         """A key that is equal for clips that can share a pass or a download. None for a whole local file."""
         return (self.entry, self.audio) if self.is_segment or self.is_remote else None
+
+    def paired(self) -> "Source":
+        """Return the source with its audio file, if it has one. This may list its folder."""
+        if self.lookup is None:
+            return self
+        return replace(self, audio=self.lookup.finder.find(self.lookup.video), lookup=None)
 
     def files(self, *, with_text: bool) -> list[MediaEntry]:
         """Return the entries of the file, of its audio file, and of its possible sidecar text files."""
@@ -189,9 +196,10 @@ def expand_patterns(given: Any) -> Any:
 def sources_of(files: Iterable[Any], media: MediaRoot, *, tensors: bool = False) -> Iterator[Source]:
     """Yield a source for each file, a folder's files ordered by path.
 
-    The rules of ``media`` apply to each. ``tensors``: folders may hold feature files.
+    The rules of ``media`` apply to each. ``tensors``: folders may hold feature files. A video that is named
+    itself is not yet `Source.paired`.
     """
-    audio_in_store = cache(_audio_in_store)
+    finder = AudioFinder()
     for file in files:
         if isinstance(file, Source):
             yield file
@@ -212,13 +220,9 @@ def sources_of(files: Iterable[Any], media: MediaRoot, *, tensors: bool = False)
             continue
         # A link that the user names may lead anywhere. A link found in a folder must stay in it.
         root, _, uri = (name if remote else os.path.realpath(name)).rpartition("/")
-        folder, own_name = os.path.split(os.path.abspath(name))
-        if remote:
-            audio = audio_in_store(root).get(uri) if uri.lower().endswith(VIDEO_EXTENSIONS) else None
-        else:
-            changed_ns = os.stat(folder).st_mtime_ns if os.access(folder, os.R_OK) and os.path.isdir(folder) else 0
-            audio = _audio_in(folder, changed_ns).get(own_name)
-        yield Source(name=name, entry=media.at(root or "/").entry(uri), audio=audio)
+        is_video = name.lower().endswith(VIDEO_EXTENSIONS)
+        lookup = AudioLookup(finder=finder, video=name if remote else os.path.abspath(name)) if is_video else None
+        yield Source(name=name, entry=media.at(root or "/").entry(uri), lookup=lookup)
 
 
 def _source_on_web(url: str) -> Source:
@@ -305,7 +309,7 @@ def _source_of_frames(listing: Listing) -> Source:
     is_remote = "://" in folder
     root, uri = split_source((folder.rstrip("/") if is_remote else os.path.realpath(folder)) + "/")
     parent, name = (root, uri) if is_remote else split_source(os.path.abspath(folder) + "/")
-    beside = _names_in_store(parent) if is_remote else os.listdir(parent) if os.access(parent, os.R_OK) else []
+    beside = names_in_store(parent) if is_remote else os.listdir(parent) if os.access(parent, os.R_OK) else []
     inside = [name + path for path in media_paths(listing.files).to_pylist() if not is_frame_folder(path)]
     near = filter(is_utf8, [name, *beside, *inside])
     paths = pa.array(near, pa.string())
@@ -344,36 +348,20 @@ def _left_out_notes(folder: str, files: Any, clips: Any) -> list[str]:
     return [f"{len(others)} files of {folder} are left out ({kinds}), such as {others[0]}{why and f': {why}'}"]
 
 
-def _audio_in_store(folder: str) -> dict[str, AudioFile]:
-    """Return the audio file of each video in a remote folder."""
-    names = pa.array(_names_in_store(folder), pa.string())
-    return {video: AudioFile(uri=audio) for video, audio in audio_beside(names, names).items()}
+def find_sources(
+    files: Any, media: MediaRoot, *, tensors: bool = False, pairs_later: bool = False
+) -> tuple[Iterable[Source], int | None]:
+    """Return the files and their number. An iterator may have no end, so it is not read ahead, and has no number.
 
-
-def _names_in_store(folder: str) -> list[str]:
-    try:
-        return [*list_directory(folder)]
-    except StoreError as error:
-        if not is_refused(error):  # Otherwise, reading a file may be allowed all the same.
-            raise
-        logger.warning(f"note: audio files beside the videos are not looked for: {error}")
-        return []
-
-
-@lru_cache(maxsize=16)
-def _audio_in(folder: str, changed_ns: int) -> dict[str, AudioFile]:
-    """Return the audio file of each video in a local folder. ``changed_ns`` is 0 if it cannot be listed."""
-    names = pa.array(sorted(filter(is_utf8, os.listdir(folder) if changed_ns else ())), pa.string())
-    return {video: AudioFile(uri=audio, root=folder) for video, audio in audio_beside(names, names).items()}
-
-
-def find_sources(files: Any, media: MediaRoot, *, tensors: bool = False) -> tuple[Iterable[Source], int | None]:
-    """Return the files and their number. An iterator may have no end, so it is not read ahead, and has no number."""
+    ``pairs_later`` leaves the search for audio files to the `FileDecoder` of this process.
+    """
     if isinstance(files, Mapping) or (getattr(files, "ndim", 1) > 1):
         raise InputError(f"files must be media files, got a {type(files).__name__}; `predict` also takes features")
     if isinstance(files, str | os.PathLike) or _has_contents(files) or not isinstance(files, Iterable):
         files = [files]
     found = sources_of(files, media, tensors=tensors)
+    if not pairs_later:
+        found = (source.paired() for source in found)
     if isinstance(files, Iterator):
         return found, None
     sources = list(found)

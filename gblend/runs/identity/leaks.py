@@ -173,7 +173,7 @@ def file_leaks(run: str, clips: ScoredClips) -> FileLeaks:
 
 
 def _copy_notes(matches: Matches, clips: ScoredClips, *, split: str) -> list[str]:
-    """Return notes on copies of training clips in another split of the same dataset, where names prove nothing."""
+    """Return notes on copies of training clips in another split of the same dataset, where most names repeat."""
     notes = []
     for verb, mask in (("are", matches.same), ("may be", matches.same_samples)):
         if mask.any():
@@ -181,7 +181,17 @@ def _copy_notes(matches: Matches, clips: ScoredClips, *, split: str) -> list[str
                 f"{mask.sum()} of the {len(mask)} {split} clips {verb} copies of training clips or parts of their "
                 f"files, which may raise the score: {shorten(_files(clips, mask))}. Keep them in one split."
             )
-    return notes
+    return notes + _origin_notes("the run", matches.same_origin, clips, kind=f"{split} clips")
+
+
+def _origin_notes(run: str, mask: Mask, clips: ScoredClips, *, kind: str) -> list[str]:
+    """Return a note on the clips that may be another download of a training clip."""
+    if not mask.any():
+        return []
+    return [
+        f"{mask.sum()} of the {len(mask)} {kind} may come from training files of {run}. Their names have the YouTube "
+        f"id and the start of one: {shorten(_files(clips, mask))}. If they are the same clips, the score is too high."
+    ]
 
 
 def _source_notes(source: SeenClips, sets: Mapping[str, ScoredClips]) -> list[str]:
@@ -207,10 +217,10 @@ def _source_notes(source: SeenClips, sets: Mapping[str, ScoredClips]) -> list[st
 
 def _doubts(run: str, matches: Matches, clips: ScoredClips, *, kind: str, without: Mask | None = None) -> list[str]:
     """Return notes on the clips that a run may have trained on, except for those in ``without``."""
-    suspected, incomparable = matches.same_samples | matches.same_name, matches.incomparable
-    if without is not None:
-        suspected, incomparable = suspected & ~without, incomparable & ~without
-    notes = []
+    is_open = True if without is None else ~without
+    suspected = (matches.same_samples | matches.same_name) & is_open
+    incomparable = matches.incomparable & is_open
+    notes = _origin_notes(run, matches.same_origin & is_open, clips, kind=kind)
     if suspected.any():
         notes.append(
             f"{suspected.sum()} of the {len(suspected)} {kind} may come from training files of {run}. They have the "

@@ -4,11 +4,12 @@ Media files are known by their contents, and by their names where contents canno
 known by their values, because their ids may be row numbers.
 
 A key is a hash of 56 bits. All keys of a run are one sorted column, of which Parquet stores the differences. That takes
-about 5 bytes per key, and a clip has two or three keys. Among two million clips on both sides, none matches by chance.
+about 5 bytes per key, and a clip has two to four keys. Among two million clips on both sides, none matches by chance.
 """
 
 import json
 import posixpath
+import re
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
 from hashlib import sha256
@@ -38,6 +39,9 @@ MAX_CATEGORY_VALUES = 7
 """Clips with equal tensors are copies, unless there are more than `MAX_COPIES` of them and the tensors have at most
 this many distinct values, as one-hot codes and ratings do."""
 
+YOUTUBE_CLIP = re.compile(r"Y?([A-Za-z0-9_-]{11})_(\d+(?:\.\d+)?)(?:_\d+(?:\.\d+)?)?(?:\.[A-Za-z]\w*)?")
+"""Matches the names that copies of Kinetics, AudioSet and VGGSound give a clip: its id, its start and its end."""
+
 Mask = Bool[np.ndarray, " _clips"]
 Keys = Int64[np.ndarray, " _clips"]
 
@@ -63,6 +67,9 @@ class Matches:
     """The clip has the contents of a training clip."""
     same_samples: Mask
     """Only samples of its bytes can be compared, and several training files have them, such as silent WAV files."""
+    same_origin: Mask
+    """Its name has the YouTube id and the start of a training clip, as in another download. That proves nothing,
+    because a name such as ``recording01_000000_000010`` looks the same."""
     same_name: Mask
     """Its contents cannot be compared, and a training file has its name."""
     incomparable: Mask
@@ -99,7 +106,9 @@ class SeenClips:
         same, same_samples = self._match_digests(clips.uris, digests)
         if modalities := self._shared_tensors(clips):
             same |= self._match_values(clips, modalities)
-            return Matches(same=same, same_samples=nothing, same_name=nothing, incomparable=nothing)
+            return Matches(
+                same=same, same_samples=nothing, same_origin=nothing, same_name=nothing, incomparable=nothing
+            )
 
         same_name = nothing.copy()
         # A run that knows only tensors cannot recognize clips without them.
@@ -110,9 +119,16 @@ class SeenClips:
             if not is_comparable.all():
                 same_name |= ~is_comparable & self._has_name(clips.uris, store)
             incomparable |= ~is_same_store
-        same_name &= ~(same | same_samples)
-        incomparable &= ~(same | same_samples | same_name)
-        return Matches(same=same, same_samples=same_samples, same_name=same_name, incomparable=incomparable)
+        same_origin = self._has_origin(clips.uris) & ~(same | same_samples)
+        same_name &= ~(same | same_samples | same_origin)
+        incomparable &= ~(same | same_samples | same_origin | same_name)
+        return Matches(
+            same=same,
+            same_samples=same_samples,
+            same_origin=same_origin,
+            same_name=same_name,
+            incomparable=incomparable,
+        )
 
     def was_held_out(self, clips: ScoredClips) -> Mask:
         """Return a mask of the seen clips that were held out: they measured losses, and trained no parameter."""
@@ -149,6 +165,15 @@ class SeenClips:
         are_all_known = ((counts > 0) | (keys == ABSENT)).all(axis=1)
         # A value that different training clips share, such as that of a category, identifies none of them.
         return are_all_known & (counts == 1).any(axis=1)
+
+    def _has_origin(self, uris: Sequence[str]) -> Mask:
+        origins = {row: origin for row, uri in enumerate(uris) if (origin := _origin(uri))}
+        rows = [*origins]
+        has_origin = np.zeros(len(uris), bool)
+        has_origin[rows] = self._count("origin", origins.values()) > 0
+        for store in self.stores:  # Runs up to 0.11.0 have only the names.
+            has_origin[rows] |= self._has_name([uris[row] for row in rows], store)
+        return has_origin
 
     def _has_name(self, uris: Sequence[str], store: str) -> Mask:
         # Runs up to 0.7.0 have the paths below the root instead of the names.
@@ -214,7 +239,7 @@ def seen_files(files: Mapping[str, Digest], *, run: str = "") -> SeenClips:
         names_by_store.setdefault(digest.store, []).append(_file_name(uri))
     digests = [str(digest) for digest in files.values() if digest != NO_DIGEST]
     samples = [str(digest.of_samples()) for digest in files.values() if digest.whole]
-    parts = [_keys("file", digests), _keys("samples", samples)]
+    parts = [_keys("file", digests), _keys("samples", samples), _keys("origin", {*map(_origin, files)} - {""})]
     parts += [_keys(f"name {store}", set(names)) for store, names in names_by_store.items()]
     return SeenClips(run=run, stores=sorted(names_by_store), keys=np.sort(np.concatenate(parts)))
 
@@ -257,6 +282,18 @@ def seen_in_training(data: RunData, refit_splits: Sequence[str]) -> SeenClips:
 def _file_name(uri: str) -> str:
     """Return the last part of a path, which is the same below any root."""
     return posixpath.basename(uri.rstrip("/"))
+
+
+def _origin(uri: str) -> str:
+    """Return the YouTube id and the start in the name of a file; empty if it has none.
+
+    >>> _origin("val/-_3456789ab_000030_000040.mp4"), _origin("Y-_3456789ab_30000.wav"), _origin("clip_000001.mp4")
+    ('-_3456789ab 30.0', '-_3456789ab 30.0', '')
+    """
+    if not (match := YOUTUBE_CLIP.fullmatch(_file_name(uri))):
+        return ""
+    start = float(match[2])
+    return f"{match[1]} {start if start % 1000 else start / 1000}"  # Some copies count milliseconds.
 
 
 def _keys(kind: str, values: Iterable[str] | Iterable[bytes]) -> Int64[np.ndarray, " values"]:

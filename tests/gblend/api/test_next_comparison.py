@@ -1,7 +1,10 @@
 """The command that the verdict prints adds runs to its comparison, and trains no other."""
 
 import html
+import json
+import re
 import shlex
+import shutil
 from pathlib import Path
 
 import numpy as np
@@ -14,6 +17,19 @@ pytestmark = [pytest.mark.slow, pytest.mark.in_process]
 
 PLAIN = "model.fused_projection=0"
 RATE = "optim.learning_rate=0.004"
+
+
+def assert_advises_gpus(comparison):
+    """Open a copy of a comparison whose results are as ``--gpus 8`` records them."""
+    for file in shutil.copytree(comparison, Path("on-gpus")).glob("runs/*/result.json"):
+        result = json.loads(file.read_text()) | {"workers": 8}
+        result["environments"][0] |= {"cuda": "13.0", "device": "NVIDIA A100"}
+        file.write_text(json.dumps(result))
+    assert gb.load_comparison("on-gpus").advice[-1].split("`")[1].endswith(" --gpus 8")
+    assert main(["report", "on-gpus", "--out", "on-gpus.html"]) == 0
+    commands = re.findall(r"gblend (?:train|compare) .*", html.unescape(Path("on-gpus.html").read_text()))
+    assert len(commands) > 1
+    assert [command for command in commands if "--gpus" not in command] == []
 
 
 @pytest.mark.parametrize(
@@ -44,6 +60,8 @@ def test_the_command_trains_only_the_untried_methods(tmp_path, monkeypatch, naiv
         page = Path(first.path, "report.html").read_text()
         assert command in html.unescape(page)
         assert "<out>" not in page
+        assert_advises_gpus(first.path)
+    assert "--gpus" not in command
     written = {file: file.stat().st_mtime_ns for file in Path(first.path).glob("runs/*/checkpoint.pt")}
 
     assert main(shlex.split(command)[1:]) == 0

@@ -212,3 +212,9 @@ def test_ray_data_may_read_the_clips(tmp_path, ray_session):
     options = {"method": "uni:logmel", "compute": gb.ComputeConfig(ingest="ray"), "dry_run": True}
     (row,) = gb.fit(write_clips(tmp_path / "data"), ON_CLIPS, out=tmp_path / "run", **options).methods
     assert 0 < row.waiting_fraction < 1
+
+
+def test_a_dry_run_prints_no_scores(data, tmp_path, lines):
+    gb.fit(data, CONFIG, out=tmp_path / "run", compute=HERE, dry_run=True)
+    assert lines
+    assert [line for line in lines if "accuracy" in line] == []

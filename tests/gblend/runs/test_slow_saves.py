@@ -64,6 +64,22 @@ def test_only_slow_saves_at_the_default_interval_become_rarer(
     assert (line or "") in printed
 
 
+@pytest.mark.parametrize(
+    ("method", "every", "advice"),
+    [
+        ("uni:a", 1000, None),
+        ("uni:a", 0, None),
+        ("uni:a", 2, "raise it, leave it out, or use faster storage"),
+        ("online", 1000, "leave it out, or use faster storage"),
+    ],
+)
+def test_the_warning_advises_only_what_avoids_a_save(data, tmp_path, clock, caplog, method, every, advice):
+    """Epochs have 8 steps. Only those of probes may go unsaved, and only without the flag."""
+    train(data, tmp_path, method, PROBES, compute=gb.ComputeConfig(checkpoint_every=every))
+    warnings = [line.partition("; ")[2] for line in caplog.messages if "--checkpoint-every" in line]
+    assert warnings == ([advice] if advice else [])
+
+
 def test_an_explicit_default_reaches_printed_commands():
     computes = [gb.ComputeConfig(), gb.ComputeConfig(checkpoint_every=200)]
     assert [*map(compute_flags, computes)] == [[], ["--checkpoint-every", "200"]]

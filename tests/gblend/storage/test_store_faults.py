@@ -218,6 +218,19 @@ def test_the_parts_of_a_checkpoint_have_one_size_also_if_the_keys_expire_between
     assert hashlib.sha256(read_bytes(f"{proxy.s3}/state.pt")).hexdigest() == checksum
 
 
+def test_an_upload_whose_completion_was_lost_is_repeated(proxy, monkeypatch, caplog):
+    """After a lost reply, MinIO knows the upload neither for the repeated completion nor for the abort."""
+    monkeypatch.setattr("gblend.storage.uploads.PART_BYTES", 5 << 20)
+    faults = iter([(404, "NoSuchUpload")] * 2)
+    proxy.rule = lambda request: (
+        next(faults, None) if request.query.startswith("uploadId") and request.method != "PUT" else None
+    )
+    _, checksum = save_state({"values": torch.zeros(6 << 18)}, f"{proxy.s3}/state.pt")
+    assert next(faults, None) is None
+    assert hashlib.sha256(read_bytes(f"{proxy.s3}/state.pt")).hexdigest() == checksum
+    assert "warning" not in caplog.text
+
+
 def test_a_loader_may_fork_after_a_clip_was_read(work, proxy, publish, tmp_path):
     data = f"{proxy.s3}/data"
     for file in (work / "data").rglob("*.*"):

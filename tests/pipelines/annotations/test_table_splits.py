@@ -130,6 +130,66 @@ def test_an_existing_directory_keeps_an_eval_table_in_test():
         assert "eval.csv stays a part of test" in again.report.warnings[0]
 
 
+@pytest.mark.parametrize(("val", "second"), [("val.csv", "eval.csv"), ("dev.csv", "holdout.csv")])
+def test_a_second_held_out_table_is_test_if_another_is_val(val, second):
+    manifest = list_clips(
+        write_tables("train.csv", val, second, "test.csv"), MediaRoot(url="media"), groups="", out="."
+    )
+    assert splits_by_table(manifest) == {"train.csv": {"train"}, val: {"val"}, second: {"test"}, "test.csv": {"test"}}
+    (warning,) = DrawnSplits.of(manifest.table.schema).warnings
+    assert f"test.csv and {second} together are test" in warning
+
+
+def test_rows_of_val_in_a_column_count_as_such_a_table():
+    tables = [
+        *write_tables("clips.csv", split=["train"] * 6 + ["Validation"] * 4),
+        *write_tables("eval.csv", "test.csv"),
+    ]
+    assert splits_by_table(gb.Manifest.from_table(tables, videos="media"))["eval.csv"] == {"test"}
+
+
+@pytest.mark.parametrize(("names", "split"), [(("eval.csv", "test.csv"), "val"), (("eval.csv", "val.csv"), "test")])
+def test_an_eval_table_that_has_a_split_to_itself_gets_no_warning(names, split):
+    manifest = gb.Manifest.from_table(write_tables("train.csv", *names), videos="media")
+    assert (splits_by_table(manifest)["eval.csv"], manifest.report.warnings) == ({split}, [])
+
+
+def test_an_existing_directory_keeps_an_eval_table_in_val():
+    tables = write_tables("train.csv", "val.csv", "eval.csv", "test.csv")
+    rows = pd.concat(pd.read_csv(name).assign(split=name[:-4].replace("eval", "val")) for name in tables)
+    before = gb.Manifest.from_table(rows, videos="media", out="clips.parquet")
+    for _ in range(2):
+        again = list_clips(tables, MediaRoot(url="media"), groups="", out=".")
+        assert again.table["split"] == before.table["split"]
+        assert again.report.warnings == [
+            "The table eval.csv stays a part of val, where --out has it. With a new --out, it is test."
+        ]
+
+
+def test_alternative_splits_get_a_warning_with_the_tables_of_one():
+    clips = pd.concat(map(pd.read_csv, write_tables("a.csv", "b.csv")), ignore_index=True)
+    for number in range(3):
+        is_test = clips.index // 5 == number
+        clips[is_test].to_csv(f"testlist0{number}.csv", index=False)
+        clips[~is_test].to_csv(f"trainlist0{number}.csv", index=False)
+    manifest = gb.Manifest.from_table("*list0*.csv", videos="media")
+    assert manifest.to_pandas().split.value_counts().to_dict() == {"test": 15, "train": 5}
+    warning = DrawnSplits.of(manifest.table.schema).warnings[0]
+    assert "15 of the 20 training clips" in warning
+    _, *tables = shlex.split(warning.split("`")[3])
+    advised = gb.Manifest.from_table(tables, videos="media")
+    assert advised.to_pandas().split.value_counts().to_dict() == {"train": 15, "test": 5}
+    assert advised.report.warnings == []
+
+
+def test_parts_of_train_that_share_clips_with_other_splits_are_no_alternatives():
+    tables = write_tables("train-0.csv", "train-1.csv", "val.csv", "test.csv")
+    for part, other in zip(tables[:2], tables[2:], strict=True):
+        pd.read_csv(other)[:2].to_csv(part, mode="a", header=False, index=False)
+    warnings = gb.Manifest.from_table(tables, videos="media").report.warnings
+    assert ["alternative" in warning for warning in warnings] == [False, False]
+
+
 @pytest.mark.parametrize("seed", seeds(8))
 def test_an_overlap_moves_no_clip_of_the_test_table_into_train(seed):
     rng = np.random.default_rng(seed)

@@ -313,3 +313,26 @@ def test_titles_and_comments_above_the_header_are_skipped(above):
     assert clips.table["name"].to_pylist() == ["a.mp4"]
     assert clips.bad[0].line == above.count("\n") + 3
     assert "what is above it is skipped" in clips.notes[0]
+
+
+CLIP = {"path": "a.mp4", "split": "train", "label": {"choices": ["dog"]}}
+
+
+@pytest.mark.parametrize("indent", [None, 0, 1, "\t"])
+@pytest.mark.parametrize(
+    ("document", "paths"),
+    [
+        ({"version": "1", "data": [CLIP, CLIP | {"path": "b.mp4"}]}, ["a.mp4", "b.mp4"]),
+        ([CLIP], ["a.mp4"]),
+        (CLIP, ["a.mp4"]),
+        ({"path": {"0": "a.mp4"}, "split": {"0": "train"}, "label": {"0": "dog"}}, None),
+    ],
+    ids=["list in an object", "list", "one clip", "columns"],
+)
+def test_indentation_never_changes_what_json_means(document, paths, indent):
+    text = json.dumps(document, indent=indent)
+    if paths is None:
+        with pytest.raises(ValueError, match="object of columns"):
+            parse_table(text, what="x.json")
+    else:
+        assert parse_table(text, what="x.json").table["name"].to_pylist() == paths

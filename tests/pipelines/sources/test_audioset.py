@@ -1,5 +1,6 @@
 import csv
 import io
+import re
 
 import pyarrow as pa
 import pytest
@@ -133,3 +134,29 @@ def test_damaged_copies_are_refused_whole(official, name, message):
     classes = audioset.read_classes(official("audioset/class_labels_indices.csv"), what="classes")
     with pytest.raises(ValueError, match=message):
         audioset.parse({name: official(f"audioset/wild/{name}")}, classes=classes, bad_rows="report")
+
+
+def test_a_shortened_class_list_selects_its_classes_and_counts_the_rest():
+    selected = audioset.parse({"eval.csv": TEXT}, classes={"/g/c": "Dog"})
+    assert selected.table.select(["name", "label.event"]).to_pylist() == [{"name": "--4gqARaEJE", "label.event": [0]}]
+    assert not selected.bad
+    assert re.search("2 labels of 2 other classes are dropped, and 1 clips without", selected.notes[-1])
+
+
+@pytest.mark.parametrize(
+    ("text", "classes", "message"),
+    [
+        (TEXT, {"/g/c": "Dog", "/m/typo": "Speech"}, "no row has /m/typo"),
+        (TEXT.replace("/t/dd1", "Dog"), {"/g/c": "Dog"}, "line 5: label 'Dog' is not in the class file"),
+        (TEXT.replace("/t/dd1", ""), {"/g/c": "Dog"}, "line 5: positive_labels is empty"),
+        (
+            TEXT.replace("/g/c", ",".join(f"/m/{at}" for at in range(527))),
+            {f"/m/{at}": f"class {at}" for at in range(527)},
+            "is not in the class file; bad rows|no row can be used",
+        ),
+    ],
+    ids=["misspelt code", "no code", "no label", "whole list"],
+)
+def test_a_class_list_hides_no_mistake(text, classes, message):
+    with pytest.raises(ValueError, match=message):
+        audioset.parse({"eval.csv": text}, classes=classes)

@@ -1,0 +1,74 @@
+"""Find the audio file of a video that the user names by its path or URL.
+
+The names of a pair may differ, as ``a.f137.mp4`` and ``a.f251-drc.m4a`` do, so only a listing of the folder finds it.
+In a service's folder of uploads, that takes longer than the prediction, and most videos have audio of their own.
+"""
+
+import logging
+import os
+from dataclasses import dataclass
+from functools import cache, lru_cache
+
+import pyarrow as pa
+
+from gblend.errors import StoreError
+from gblend.pipelines.annotations.audio_files import audio_beside
+from gblend.pipelines.annotations.files import is_utf8
+from gblend.pipelines.decoding.clip_types import AudioFile
+from gblend.storage.files import list_directory
+from gblend.storage.store_errors import is_refused
+
+logger = logging.getLogger(__name__)
+
+
+class AudioFinder:
+    """Finds the audio files for the videos of one call. It lists a remote folder only once."""
+
+    def __init__(self) -> None:
+        self._audio_in_store = cache(_audio_in_store)
+        self.expects_pair = False
+        """Whether the last video that was looked up has an audio file, as the next one then probably has too."""
+
+    def find(self, video: str) -> AudioFile | None:
+        """Return the audio file of the video with this absolute path or URL, if it has one."""
+        if "://" in video:
+            folder, _, name = video.rpartition("/")
+            audio = self._audio_in_store(folder).get(name)
+        else:
+            folder, name = os.path.split(video)
+            changed_ns = os.stat(folder).st_mtime_ns if os.access(folder, os.R_OK) and os.path.isdir(folder) else 0
+            audio = _audio_in(folder, changed_ns).get(name)
+        self.expects_pair = audio is not None
+        return audio
+
+
+@dataclass(frozen=True, kw_only=True, slots=True)
+class AudioLookup:
+    """A search for the audio file of one video, which is put off until the video proves to need one."""
+
+    finder: AudioFinder
+    video: str
+
+
+def names_in_store(folder: str) -> list[str]:
+    """Return the names in a remote folder; none if it may not be listed."""
+    try:
+        return [*list_directory(folder)]
+    except StoreError as error:
+        if not is_refused(error):  # Otherwise, reading a file may be allowed all the same.
+            raise
+        logger.warning(f"note: audio files beside the videos are not looked for: {error}")
+        return []
+
+
+def _audio_in_store(folder: str) -> dict[str, AudioFile]:
+    """Return the audio file of each video in a remote folder."""
+    names = pa.array(names_in_store(folder), pa.string())
+    return {video: AudioFile(uri=audio) for video, audio in audio_beside(names, names).items()}
+
+
+@lru_cache(maxsize=16)
+def _audio_in(folder: str, changed_ns: int) -> dict[str, AudioFile]:
+    """Return the audio file of each video in a local folder. ``changed_ns`` is 0 if it cannot be listed."""
+    names = pa.array(sorted(filter(is_utf8, os.listdir(folder) if changed_ns else ())), pa.string())
+    return {video: AudioFile(uri=audio, root=folder) for video, audio in audio_beside(names, names).items()}
