@@ -236,6 +236,7 @@ def build_manifest(
         bad=(*annotations.bad, *contested.values(), *conflicts.values(), *bad_rates.values()),
         window_s=window_s,
         short=tuple(kept_id.filter(pa.array(length_s < window_s)).to_pylist()),
+        knows_lengths=not np.isnan(length_s).any(),
         ambiguous=ambiguous,
         shared_videos=splits_by_video,
         histogram=histogram,

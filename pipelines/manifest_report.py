@@ -41,6 +41,8 @@ class ManifestReport:
     histogram: dict[str, dict[str, dict[str, int]]]
     """Task -> split -> class -> number of clips."""
     notes: tuple[str, ...]
+    knows_lengths: bool = True
+    """Whether the annotations give the length of every clip. Otherwise, ``short`` may lack some."""
 
     @property
     def warnings(self) -> list[str]:
@@ -54,10 +56,13 @@ class ManifestReport:
     def lines(self) -> list[str]:
         """Return the report as text, with long lists shortened."""
         of_files = f" (of {len(self.missing)} files)" if self.missing_clips != len(self.missing) else ""
+        short = (
+            f"clips shorter than {self.window_s:g} s {len(self.short)}, " if self.knows_lengths or self.short else ""
+        )
         lines = [
             f"annotated {self.annotated}: found {self.found}, missing {self.missing_clips}{of_files}, "
             f"duplicates {len(self.duplicates)}, bad rows {len(self.bad)}",
-            f"clips shorter than {self.window_s:g} s {len(self.short)}, ignored media files {len(self.ignored)}, "
+            f"{short}ignored media files {len(self.ignored)}, "
             f"ambiguous files {len(self.ambiguous)}, videos in several splits {len(self.shared_videos)}",
         ]
         lines += [f"note: {note}" for note in self.notes]
@@ -79,14 +84,16 @@ class ManifestReport:
                 lines.append(f"{title}: ... and {len(names) - MAX_NAMES} more")
         for task, splits in self.histogram.items():
             for split, classes in splits.items():
-                counts = ", ".join(f"{name} {count}" for name, count in list(classes.items())[:MAX_NAMES])
+                counts = ", ".join(f"{name} ({count})" for name, count in list(classes.items())[:MAX_NAMES])
                 more = f", ... {len(classes) - MAX_NAMES} more classes" if len(classes) > MAX_NAMES else ""
                 lines.append(f"{task}, {split}: {sum(classes.values())} labels: {counts}{more}")
         return lines
 
     def to_json(self) -> str:
         """Return the complete report as JSON."""
-        return json.dumps(asdict(self), indent=1) + "\n"
+        values = asdict(self)
+        del values["knows_lengths"]  # It only decides what is printed.
+        return json.dumps(values, indent=1) + "\n"
 
 
 def report_path(out: str) -> str:

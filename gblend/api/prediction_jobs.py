@@ -86,6 +86,7 @@ def write_predictions(
                 failed = write_parts(
                     sources, writer, directory, step=bar.step, on_cluster=uses_ray, accelerator_type=accelerator_type
                 )
+    logger.info(f"predicted {total - failed.total():,} of {total:,} clips")
     if failed:
         logger.warning(f"{failed.total()} of {total} clips failed ({reasons_text(failed)}); the column error has why")
     return PredictionFiles(path=out, predicted=total - failed.total(), failed=dict(failed))

@@ -56,9 +56,16 @@ class Rate:
     """Seconds."""
     seen: list[tuple[float, float]] = field(default_factory=list)
     """Times and amounts of recent reports, and of the last one before them."""
+    skips_start: bool = False
+    """Whether the time until the amount first grows is no work, because workers start in it."""
+    _first_amount: float | None = field(default=None, init=False)
 
     def at(self, done: float) -> float | None:
         """Return the speed per second when ``done`` is reached, or None if it is not known yet."""
+        if self._first_amount is None:
+            self._first_amount = done
+        if self.skips_start and done <= self._first_amount:
+            return None
         now_s = self.clock()
         if not self.seen or done > self.seen[-1][1]:
             self.seen.append((now_s, done))
@@ -133,10 +140,16 @@ Report = Callable[[float, str], object]
 
 
 def periodic_log(
-    title: str, unit: str, *, say: Callable[[str], object], clock: Callable[[], float] = time.monotonic
+    title: str,
+    unit: str,
+    *,
+    say: Callable[[str], object],
+    clock: Callable[[], float] = time.monotonic,
+    skips_start: bool = False,
 ) -> Step:
     """Return a function that logs the progress at most every `LINE_EVERY_S`."""
-    rate, timer = Rate(clock=clock), Timer(every_s=LINE_EVERY_S, clock=clock)
+    rate = Rate(clock=clock, skips_start=skips_start)
+    timer = Timer(every_s=LINE_EVERY_S, clock=clock)
 
     def step(done: float, total: float | None, note: str) -> None:
         per_s = rate.at(done)

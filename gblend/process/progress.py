@@ -41,7 +41,9 @@ def has_terminal() -> bool:
 
 
 @contextmanager
-def progress(title: str, unit: str, *, total: float | None = None, is_shown: bool = True) -> Iterator[Progress]:
+def progress(
+    title: str, unit: str, *, total: float | None = None, is_shown: bool = True, skips_start: bool = False
+) -> Iterator[Progress]:
     """Show the progress of work for the time of a ``with`` block.
 
     Args:
@@ -49,26 +51,28 @@ def progress(title: str, unit: str, *, total: float | None = None, is_shown: boo
         unit: What is counted, in the plural.
         total: Total amount, if it is known at the start.
         is_shown: Whether the work is long enough to show.
+        skips_start: Whether the speed is measured only from the first progress on, because workers start before it.
     """
     if LOGGER.level > logging.INFO or not is_shown:
         yield Progress(step=lambda *_: None, live=False, total=total)
     elif _is_in_notebook():
-        with _notebook_bar(title, unit, total) as step:
+        with _notebook_bar(title, unit, total, Rate(skips_start=skips_start)) as step:
             yield Progress(step=step, live=True, total=total)
     elif has_terminal():
-        with _bar(title, unit, total) as step:
+        with _bar(title, unit, total, Rate(skips_start=skips_start)) as step:
             yield Progress(step=step, live=True, total=total)
     else:
-        yield Progress(step=periodic_log(title, unit, say=logging.getLogger(PROGRESS).info), live=False, total=total)
+        step = periodic_log(title, unit, say=logging.getLogger(PROGRESS).info, skips_start=skips_start)
+        yield Progress(step=step, live=False, total=total)
 
 
 @contextmanager
-def _bar(title: str, unit: str, total: float | None) -> Iterator[Step]:
+def _bar(title: str, unit: str, total: float | None, rate: Rate) -> Iterator[Step]:
     """Yield a function that shows the progress as a bar on standard error."""
     import rich.progress as shown  # Only jobs on a terminal need it.
     from rich.console import Console
 
-    rate, lately = Rate(), [0.0, total, ""]
+    lately = [0.0, total, ""]
 
     def words() -> str:
         done, whole, note = lately
@@ -101,10 +105,10 @@ def _is_in_notebook() -> bool:
 
 
 @contextmanager
-def _notebook_bar(title: str, unit: str, total: float | None) -> Iterator[Step]:
+def _notebook_bar(title: str, unit: str, total: float | None, rate: Rate) -> Iterator[Step]:
     """Yield a function that shows the progress as an HTML element, which needs no widgets."""
     display: Any = importlib.import_module("IPython.display").display
-    rate, timer = Rate(), Timer(every_s=PROGRESS_INTERVAL_S)
+    timer = Timer(every_s=PROGRESS_INTERVAL_S)
     latest: tuple[float, float | None, str] = (0, total, "")
 
     def render(per_s: float | None, *, has_ended: bool = False) -> dict[str, str]:

@@ -14,7 +14,8 @@ from gblend.estimation.estimate_weights import MIN_CLIPS
 from gblend.schemas.heads import task_key_of
 from gblend.schemas.run import EpochRecord
 from gblend.scoring.guessing import Guess, Labels, guess
-from gblend.scoring.head_metrics import ACCURACY
+from gblend.scoring.head_metrics import ACCURACY, metrics_of
+from gblend.scoring.head_outputs import HeadOutputs
 from gblend.training.measure import HeadLosses
 
 MIN_LEAD = 0.01
@@ -32,6 +33,18 @@ def first_judged_epoch(config: TrainConfig) -> int:
     (10, 7)
     """
     return min(math.ceil(config.optim.warmup_epochs or 2 * config.epochs / 3), config.epochs)
+
+
+def beats_guessing(outputs: HeadOutputs) -> bool:
+    """Whether a head of a task clearly beats guessing on some clips, although it is the best of several."""
+    metric = "mAP" if outputs.labels.ndim == 2 else ACCURACY
+    for log_probs, counted in zip(outputs.log_probs, outputs.counted, strict=True):
+        labels = outputs.labels[counted]
+        if len(labels) and (labels.ndim == 1 or labels.any()):
+            limit = guess([labels], metric, methods=len(outputs.heads)).limit
+            if metrics_of(log_probs[counted], labels)[metric] > limit + MIN_LEAD:
+                return True
+    return False
 
 
 class LearningCheck:

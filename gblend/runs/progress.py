@@ -38,6 +38,9 @@ REFIT_STEP = FORWARD_PASS
 GROUP_SCORES_EVERY_S = 5.0
 """Least time between two lines of scores of a run that is one of many. Shorter epochs would bury all other lines."""
 
+NOTED_SHRINKAGE = 0.5
+"""From here on, the loss weights tell less of the estimate than of equal weights."""
+
 BRANCH_EPOCH = "each is one model, or one branch of it in a probe, trained for one epoch"
 """Explanation of the unit, for log lines."""
 
@@ -237,10 +240,12 @@ class ProgressReporter:
             f"{status.branches} branches, {branch_epochs:.3g} branch epochs{f', {duration}' if duration else ''}"
         )
 
-    def show_weights(self, epoch_range: EpochRange, weights: Mapping[str, float]) -> None:
-        """Report the loss weights that an estimate has given for these epochs."""
+    def show_weights(self, epoch_range: EpochRange, weights: Mapping[str, float], *, shrinkage: float = 0.0) -> None:
+        """Report the loss weights that an estimate has given for these epochs, and a high ``shrinkage``."""
         by_head = ", ".join(f"{head} {weight:.2f}" for head, weight in weights.items())
-        logger.info(f"{self.title}: loss weights of {_epochs_text(epoch_range)}: {by_head}")
+        reason = f" (--blend.shrinkage has moved the estimate {100 * shrinkage:.0f} % of the way to equal weights)"
+        shown = reason if shrinkage >= NOTED_SHRINKAGE else ""
+        logger.info(f"{self.title}: loss weights of {_epochs_text(epoch_range)}: {by_head}{shown}")
 
     def _time_text(self, steps: float) -> str | None:
         """Return the expected duration of ``steps``, including measurements and checkpoints; None if not known yet."""

@@ -11,6 +11,7 @@ from gblend.runs.divergence import divergence_note
 from gblend.runs.identity.leaks import training_leaks
 from gblend.runs.identity.run_files import read_result
 from gblend.runs.identity.seen_clips import write_seen
+from gblend.runs.learning_check import beats_guessing
 from gblend.runs.make_trainer import RunSetup
 from gblend.runs.run_scores import RunScores
 from gblend.runs.trainer import Trainer
@@ -59,7 +60,9 @@ def finished_result(run: RunSetup, trainer: Trainer | None, scores: RunScores) -
         if trainer.train_state.has_diverged:
             notes.insert(0, divergence_note(run.spec.name, epoch=result.epochs, kept_epoch=result.kept_epoch))
         elif warning := trainer.learning_warning(trainer.final_epoch):
-            notes.insert(0, warning)
+            # V is often much smaller than val, and may hide what a model has learned.
+            on_val = scores.outputs.get("val", {}).values()
+            notes = notes if any(map(beats_guessing, on_val)) else [warning, *notes]
         if (now := run.requested.micro_batches) > (first := run.stored.get("micro_batches", 1)):
             notes.append(f"{run.spec.name} began with micro_batches {first}, and continued with {now}.")
         clips = len(run.data.train)

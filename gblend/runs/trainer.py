@@ -147,7 +147,8 @@ class Trainer(FormerMembers, RunState):
             )
         if self.recorder is not None and (estimates := self.estimates[known:]):
             self.recorder.write(*estimates)
-            self.recorder.progress.show_weights(super_epoch, weights)
+            shrinkage = min(estimate.shrinkage for estimate in estimates)  # Each task has an estimate.
+            self.recorder.progress.show_weights(super_epoch, weights, shrinkage=shrinkage)
         return weights
 
     def _start(self) -> None:

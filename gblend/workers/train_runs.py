@@ -95,7 +95,7 @@ def train_plans(
     if compute.in_process:
         train_in_process(plans, compute, after_epoch)
         return
-    with progress("train", "branch epochs", total=cost, is_shown=report is None) as bar:
+    with progress("train", "branch epochs", total=cost, is_shown=report is None, skips_start=True) as bar:
         report = report or bar.report
         try:
             if can_train_here(plans, compute):

@@ -97,6 +97,17 @@ def test_without_a_terminal_there_is_a_line_now_and_then():
     assert logged[0] == "predict: 30 of 100 files, 1.0 files/s, 1:10 left"
 
 
+def test_the_start_of_the_workers_does_not_count_as_training():
+    clock, logged = Clock(), []
+    step = periodic_log("train", "epochs", say=logged.append, clock=clock, skips_start=True)
+    step(0, 100, "")
+    clock.now_s += 50.0
+    for done in range(1, 40):
+        step(done, 100, "")
+        clock.now_s += 1.0
+    assert logged == ["train: 1 of 100 epochs", "train: 31 of 100 epochs, 1.0 epochs/s, 1:09 left"]
+
+
 def piped(*arguments: str) -> tuple[str, str]:
     """Standard output and error where neither is a terminal."""
     done = subprocess.run(

@@ -1,3 +1,5 @@
+import json
+
 import pyarrow.compute as pc
 import pyarrow.parquet as pq
 import pytest
@@ -75,6 +77,15 @@ def test_several_tasks_have_a_column_each():
     table, _ = build_manifest(rows, files=["a"])
     assert table.column_names[-2:] == ["label.verb", "label.noun"]
     assert table["group"].to_pylist() == ["P01"]
+
+
+@pytest.mark.parametrize(("ends_s", "count"), [(("", ""), None), (("2", ""), None), (("2", "3"), 0), (("0.5", ""), 1)])
+def test_short_clips_are_counted_only_where_lengths_are_known(ends_s, count):
+    text = "path,split,label,end\na,train,0,{}\nb,train,1,{}\n".format(*ends_s)
+    _, report = build_manifest(parse_table(text, what="x"), files=["a", "b"])
+    assert report.lines()[1].startswith("ignored" if count is None else f"clips shorter than 1 s {count},")
+    assert report.lines()[-1] == "label, train: 2 labels: 0 (1), 1 (1)"
+    assert [*json.loads(report.to_json())][-1] == "notes"
 
 
 def test_missing_and_repeated_clips_are_reported_and_left_out():
