@@ -25,6 +25,7 @@ extra:
 
 nav:
   - Start: index.md
+  - Concepts: concepts.md
   - Quickstart: quickstart.md
   - Improving a model: improving.md
   - Tutorial on Ray: tutorial.md
@@ -64,6 +65,7 @@ nav:
   - Reference:
       - Troubleshooting: troubleshooting.md
       - Command line: command-line.md
+      - Flags of every job: flags.md
       - auto in detail: auto.md
       - Benchmarks: benchmarks.md
       - Dataset format: dataset-format.md
@@ -88,6 +90,8 @@ markdown_extensions:
   - toc: {permalink: true}
   - pymdownx.highlight
   - pymdownx.superfences
+
+hooks: [docs/flags_page.py]
 
 plugins:
   - search

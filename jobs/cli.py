@@ -265,7 +265,7 @@ def _name_values(owner: Any, undo: ExitStack) -> None:
     for name, kind in typing.get_type_hints(owner).items():
         if is_dataclass(kind):
             _name_values(kind, undo)
-        elif shown := metavar(name, kind):
+        elif shown := metavar(name, kind, owner=owner.__name__):
             owner.__annotations__ = {
                 **owner.__annotations__,
                 name: Annotated[hints[name], tyro.conf.arg(metavar=shown)],

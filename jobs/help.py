@@ -96,13 +96,23 @@ METAVARS = {
 """Metavars of string arguments, unless the argument's name serves as its metavar."""
 
 
-def metavar(argument: str, kind: object) -> str:
-    """Name the value of an argument of this type. Empty unless it takes free text.
+TRANSFORM_METAVARS = {
+    **dict.fromkeys(("rgb", "flow", "logmel", "waveform"), "TRANSFORM"),
+    "other": "MODALITY TRANSFORM",
+}
+"""Those of the section ``input.transforms``, whose fields have the same names as those of the encoders."""
+
+
+def metavar(argument: str, kind: object, *, owner: str = "") -> str:
+    """Name the value of an argument of this type. Empty unless it takes free text. ``owner`` names its class or job.
 
     >>> metavar("data", str), metavar("methods", tuple[str, ...]), metavar("fusion", Literal["sum"] | str)
     ('DIR', 'METHODS...', '{sum}|MODULE:NAME')
+    >>> metavar("rgb", str, owner="EncodersConfig"), metavar("rgb", str, owner="TransformsConfig")
+    ('ENCODER', 'TRANSFORM')
     """
-    name, parts = METAVARS.get(argument, argument.upper()), get_args(kind)
+    name = (TRANSFORM_METAVARS if owner == "TransformsConfig" else METAVARS).get(argument, argument.upper())
+    parts = get_args(kind)
     if kind in (tuple[str, ...], tuple[str, ...] | None, dict[str, str]):
         return f"{name}..."
     choices = [f"{{{','.join(map(str, get_args(part)))}}}" for part in parts if get_origin(part) is Literal]

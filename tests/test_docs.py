@@ -1,12 +1,19 @@
 import importlib
 import importlib.util
+import json
 import re
 
+import numpy as np
 import pytest
 
+import gblend as gb
+from gblend.api.settings.resolve import resolve_settings
+from gblend.jobs.cli import main
+from gblend.ogr import LossPair, blend_weights
 from gblend.recipes import small_cpu
 from tests.support.commands import assert_taken, commands_in, require_fitting_data
 from tests.support.paths import ROOT
+from tests.support.tiny_search import write_data
 
 DOCS = ROOT / "docs"
 
@@ -77,3 +84,45 @@ def test_every_flag_on_the_method_page_is_a_setting_of_a_recipe():
     assert len(flags) > 20
     for section, name in flags:
         assert hasattr(getattr(small_cpu(), section), name.replace("-", "_")), f"--{section}.{name}"
+
+
+def test_the_worked_estimate_of_the_concepts_page_is_what_the_code_computes():
+    page = (DOCS / "concepts.md").read_text()
+    (before,) = re.findall(r"losses are ([\d.]+) before the probes", page)
+    rows = re.findall(r"^\| (?:frames|audio|fused) \| (.*) \|$", page, flags=re.MULTILINE)
+    train, holdout, *shown = np.array([row.split(" | ") for row in rows], dtype=float).T
+    start = LossPair(train=[float(before)] * 3, valid=[float(before)] * 3)
+    found = blend_weights(start, LossPair(train=train, valid=holdout))
+    computed = [found.generalization, found.overfitting, found.generalization / found.overfitting**2, found.weights]
+    np.testing.assert_array_equal(np.round(computed, 2), shown)
+
+
+@pytest.mark.parametrize(
+    ("change", "note"),
+    [
+        ({}, ""),
+        ({"base_recipe": "small_cpu"}, "has base_recipe 'small_cpu'"),
+        ({"base_recipe": ""}, "has no base_recipe"),
+    ],
+)
+def test_the_file_of_settings_on_the_training_page_gets_a_note_only_without_its_recipe(tmp_path, lines, change, note):
+    section = (DOCS / "training.md").read_text().partition("## Settings in a file")[2]
+    settings = json.loads(re.search(r"```json\n(.*?)```", section, flags=re.DOTALL)[1])
+    (file := tmp_path / "settings.json").write_text(json.dumps(settings | change))
+    data = write_data(tmp_path / "data")
+    options = {"data": data, "out": str(tmp_path / "out"), "compute": gb.ComputeConfig(), "checks_inputs": False}
+    config = resolve_settings(file, **options).config
+    assert (config.epochs, config.optim.learning_rate, config.input.crop_px) == (30, 0.02, 40 if note else 32)
+    notes = [line for line in lines if "base_recipe" in line]
+    assert [note in line and "paper-r3d50" in line for line in notes] == [True] * bool(note)
+
+    lines.clear()
+    file.write_text(json.dumps({**config.to_json(), "data_fingerprint": "of a run"}))
+    resolve_settings(file, **options)
+    assert not [line for line in lines if "base_recipe" in line]
+
+
+def test_a_yaml_file_is_refused_as_such(tmp_path, capsys):
+    (tmp_path / "settings.yaml").write_text("epochs: 3")
+    assert main(["train", f"{tmp_path}/settings.yaml", "--data", "data", "--out", f"{tmp_path}/out"]) != 0
+    assert "settings.yaml is YAML, which gblend does not read" in capsys.readouterr().err

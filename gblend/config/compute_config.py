@@ -76,7 +76,7 @@ class ComputeConfig:
     by rounding."""
     log: tuple[Literal["tensorboard", "mlflow", "wandb"], ...] = ()
     """Services that get the curves while a run trains, in addition to ``history.jsonl``.
-    Each needs its Python package on the first worker; mlflow and wandb are configured by environment variables."""
+    Each needs its Python package on every worker's node; environment variables configure mlflow and wandb."""
     log_every: int = 50
     """Steps between two records of losses, gradient norms and speed, in ``steps.jsonl`` and at the services of ``log``.
     A run that diverges ends within as many steps."""

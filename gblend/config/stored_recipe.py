@@ -20,6 +20,8 @@ OF_ONE_RUN = (
 )
 """Entries of ``config.json`` that describe the inputs of its run. A new run has its own."""
 
+YAML_SUFFIXES = (".yaml", ".yml")
+
 
 @dataclass(frozen=True, kw_only=True, slots=True)
 class StoredRecipe:
@@ -38,7 +40,7 @@ class StoredRecipe:
 
 def is_stored_recipe(name: str) -> bool:
     """Whether the name of a recipe that is not built in is a path or a URL, and not ``module:function``."""
-    return "/" in name or name.endswith(".json") or os.path.exists(name)
+    return "/" in name or name.endswith((".json", *YAML_SUFFIXES)) or os.path.exists(name)
 
 
 def read_recipe(path: str, recipes: Mapping[str, Callable[[], TrainConfig]]) -> StoredRecipe:
@@ -46,6 +48,8 @@ def read_recipe(path: str, recipes: Mapping[str, Callable[[], TrainConfig]]) -> 
 
     No custom code is imported. A setting that the file lacks has the value of its ``base_recipe`` among ``recipes``.
     """
+    if path.lower().endswith(YAML_SUFFIXES) and not exists(f"{absolute(path)}/{CONFIG_FILE}"):
+        raise InputError(f"{path} is YAML, which gblend does not read; write the settings as JSON, in a file NAME.json")
     file = absolute(path) if path.endswith(".json") else f"{absolute(path)}/{CONFIG_FILE}"
     if not exists(file):
         raise InputError(f"there is no recipe {file}; give a run directory, or its {CONFIG_FILE}")

@@ -226,8 +226,9 @@ class TrainConfig:
     base_recipe: LiteralString = field(default="", metadata=roles(Role.SHARED | Role.NO_IDENTITY))
     """The built-in recipe that the settings derive from, if any. It shows which settings the user has changed."""
     init: str = field(default="", metadata=roles(Role.LATER | Role.SHARED | Role.WEIGHTS))
-    """A finished run or search to start from. It brings its architecture, the size of its windows, and all parameters
-    that fit, but no augmentation. ``model.encoders.trained`` says how much of its encoders is trained."""
+    """A run or search to start from; of an unfinished run, its last checkpoint. It brings its architecture, the size of
+    its windows, and all parameters that fit, but no augmentation. ``model.encoders.trained`` says how much of its
+    encoders is trained."""
     standardized_by_source: tuple[LiteralString, ...] = field(
         default=(), metadata=roles(Role.LATER | Role.SHARED | Role.NOT_INHERITED)
     )

@@ -155,16 +155,16 @@ def choice_answer(table: ComparisonTable, chosen: MethodRow) -> str:
     """Name the recommended method with its score, why val has chosen it, and its gain over the best modality."""
     joins_heads = FUSED in chosen.val and chosen.primary != FUSED
     use = f"Use {label_of_row(chosen.method)}{f' with `{chosen.primary}`' if joins_heads else ''}"
-    use += f": {decimal(table.score(chosen))}"
+    use += f": {decimal(table.score(chosen))} on {table.split}"
     if table.clips_of(chosen) < max(map(table.clips_of, table.rows)):
-        use += f" on the {table.clips_of(chosen)} clips that it predicts"
+        use += f" (the {table.clips_of(chosen)} clips that it predicts)"
     gap = chosen.val_difference
     best = gap and table.row(gap.against)
     if not gap or not best or gap.mean > -ROUNDING:
-        return f"{use}, the best on val.{_gain_over_unimodal(table, chosen)}"
+        return f"{use}, and the best on val.{_gain_over_unimodal(table, chosen)}"
     cost = f"{decimal(chosen.training.cost / best.training.cost, 2)} times its cost"
     near = f"within noise of the best on val ({label_of_row(best.method)})"
-    return f"{use}, {near}, at {cost}.{_gain_over_unimodal(table, chosen)}"
+    return f"{use}, and {near}, at {cost}.{_gain_over_unimodal(table, chosen)}"
 
 
 def _gain_over_unimodal(table: ComparisonTable, chosen: MethodRow) -> str:

@@ -35,7 +35,7 @@ def with_parallel_trials(
     nodes = cluster_nodes()
     count, why = max_parallel_trials(nodes, compute, asked, plan, head_bytes=free_memory_bytes())
     if can_add_nodes() and not (asked or compute.parallel_runs):
-        why += "; --max-concurrent asks the autoscaler for more"
+        why += "; the autoscaler adds the nodes of one trial, or with --max-concurrent of more"
     logger.info(why)
     on_added_nodes = added_runs(compute, [plan], requested_runs=asked)
     in_race = compute.parallel_runs or max(_count_in_memory(nodes, compute, plan), on_added_nodes)

@@ -154,11 +154,12 @@ def _against_no_search(table: ComparisonTable, *, is_same: bool) -> str:
     difference = found.differences.get(UNSEARCHED)
     if difference is None:
         return f"The search cannot be compared with no search on the same clips: {scores}."
-    outcome = "does not clearly beat" if not difference.is_clear else "beats" if difference.mean > 0 else "loses to"
+    outcome = "beats no search" if difference.mean > 0 else "scores clearly below the settings that it began with"
+    outcome = outcome if difference.is_clear else "does not clearly beat no search"
     advice = "" if difference.is_clear else f" {what_narrows(difference, folds=None)}"
     if difference.mean < 0:
         advice += f" {WITHOUT_SCHEDULE}"
-    return f"The search {outcome} no search: {scores}. The difference is {_difference_text(difference)}.{advice}"
+    return f"The search {outcome}: {scores}. The difference is {_difference_text(difference)}.{advice}"
 
 
 def _difference_text(difference: Difference) -> str:

@@ -61,7 +61,7 @@ def concluded(tmp_path):
 def test_terminal_report_document_and_commands_name_the_same_method(concluded, tmp_path):
     done, printed = concluded(0.5)
     sentence = done.advice[2]
-    assert sentence.startswith("Use equal weights: 0.805, the best on val. Its gain over rgb alone is")
+    assert sentence.startswith("Use equal weights: 0.805 on test, and the best on val. Its gain over rgb alone is")
     assert printed.splitlines()[:3] == done.advice[:3]
     page = (tmp_path / "cmp" / "report.html").read_text()
     assert page.count(sentence) == 1

@@ -127,6 +127,7 @@ def resolve_settings(
     begun = started_settings(out, has_multi_label=has_multi_label)
     traced = traced.set({Origin.USER: {"init": path_text(init)}}) if init else traced
     stored = stored_recipe(recipe)
+    warn_of_unknown_base(stored)
     of_run = hardware_of_run(stored, compute)
     traced = traced.reopen(name for name in of_run if traced.origin(name) is Origin.RECIPE)
     if stored and traced.origin("init") is not Origin.USER:
@@ -276,6 +277,18 @@ def _folds(data: str, info: DatasetInfo, config: TrainConfig, column: str) -> tu
     for note in missing_value_notes(folds, column):
         logger.warning(f"warning: {note}")
     return tuple(f"{column}={name}" for name in folds.clips)
+
+
+def warn_of_unknown_base(stored: StoredRecipe | None) -> None:
+    """Log a note if a hand-written file of settings builds on no recipe, which is mostly a slip."""
+    if stored is None or stored.is_of_run or stored.config.base_recipe in RECIPES:
+        return
+    base = stored.config.base_recipe
+    problem = f"has base_recipe {base!r}, which is no recipe" if base else "has no base_recipe"
+    logger.warning(
+        f"note: the file of settings {problem}, so the settings that it lacks have the bare defaults of TrainConfig; "
+        f"the recipes are {', '.join(RECIPES)}"
+    )
 
 
 def hardware_of_run(stored: StoredRecipe | None, compute: ComputeConfig) -> dict[str, Any]:

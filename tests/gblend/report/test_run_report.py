@@ -256,7 +256,7 @@ def test_captions_carry_the_numbers_of_these_runs(text):
 
 def test_the_page_begins_with_the_verdict_a_figure_and_the_commands_for_it(text):
     head = " ".join(text[: text.index('id="methods"')].split())
-    sentence = "Use equal weights: 0.600, the best on val."
+    sentence = "Use equal weights: 0.600 on test, and the best on val."
     assert (
         head.index("naive scores 0.460, logmel alone 0.500")
         < head.index("equal weights (−0.040)")

@@ -58,7 +58,7 @@ def test_three_questions_are_answered_in_order(compare):
         "Both fit their training clips.",
         "Online Gradient-Blending clearly beats naive (+0.305 ±). Cannot tell whether it beats equal weights "
         "(+0.005 ±). `--folds 5` would narrow it most.",
-        "Use equal weights: 0.900, the best on val. Its gain over audio alone is +0.100 ±.",
+        "Use equal weights: 0.900 on test, and the best on val. Its gain over audio alone is +0.100 ±.",
     ]
     assert comparison.to_text(brief=True).splitlines()[:3] == comparison.advice[:3]
     assert comparison.table["cost"].to_pylist() == [0.5, 0.5, 1.0, 1.0, 3.0]
@@ -69,9 +69,13 @@ def test_three_questions_are_answered_in_order(compare):
     [
         (
             (0.76, 0.88),
-            "Use audio alone: 0.800, within noise of the best on val (naive joint training), at 0.50 times its cost.",
+            "Use audio alone: 0.800 on test, and within noise of the best on val (naive joint training), at 0.50 "
+            "times its cost.",
         ),
-        ((0.87, 0.88), "Use naive joint training: 0.600, the best on val. Its gain over audio alone is −0.200 ±."),
+        (
+            (0.87, 0.88),
+            "Use naive joint training: 0.600 on test, and the best on val. Its gain over audio alone is −0.200 ±.",
+        ),
     ],
 )
 def test_a_costlier_method_must_lead_on_val_by_a_standard_error(compare, on_val, answer):
@@ -156,7 +160,7 @@ def test_stack_is_recommended_but_earns_no_lead_over_naive_training(compare):
     equal = replace(result("equal", 0, {"audio": 0.9, "fused": 0.4}), predictions=stack, predict_by="stack")
     assert answers(compare(*HURT, equal))[1:3] == [
         "Equal weights clearly lose to naive (−0.200 ±).",
-        "Use equal weights with `stack`: 0.900, the best on val. Its gain over audio alone is +0.100 ±.",
+        "Use equal weights with `stack`: 0.900 on test, and the best on val. Its gain over audio alone is +0.100 ±.",
     ]
 
 

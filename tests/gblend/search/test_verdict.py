@@ -49,7 +49,7 @@ def final(tmp_path, rows, *, rgb=0.0):
     ("found", "unsearched", "start"),
     [
         (HIGH, LOW, "beats no search: 0.750"),
-        (LOW, HIGH, "loses to no search: 0.630"),
+        (LOW, HIGH, "scores clearly below the settings that it began with: 0.630"),
         (UNSTABLE, LOW, "does not clearly"),
     ],
 )
