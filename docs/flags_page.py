@@ -33,8 +33,8 @@ def flag_sections() -> str:
 
 def _help(arguments: list[str]) -> str:
     printed = io.StringIO()
-    with environment_variables({"COLUMNS": "96"}), redirect_stdout(printed), redirect_stderr(io.StringIO()):
-        status = main([*arguments, "--help"])
+    with environment_variables({"COLUMNS": "78"}), redirect_stdout(printed), redirect_stderr(io.StringIO()):
+        status = main([*arguments, "--help-all"])
     if status != 0:
-        raise RuntimeError(f"`gblend {' '.join(arguments)} --help` has ended with status {status}")
+        raise RuntimeError(f"`gblend {' '.join(arguments)} --help-all` has ended with status {status}")
     return printed.getvalue().strip()
