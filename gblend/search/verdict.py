@@ -7,6 +7,7 @@ from statistics import fmean
 
 from gblend.methods import label_of_row
 from gblend.results.answers import what_narrows
+from gblend.results.class_coverage import class_coverage_notes
 from gblend.results.comparison_table import comparison_tables
 from gblend.results.differences import Difference, Differences, scores_by, with_predictors
 from gblend.results.run_notes import has_diverged
@@ -69,13 +70,14 @@ def compare_rows(directories: Mapping[str, Sequence[str]]) -> FinalResult | None
         for row, of_row in runs.items()
         if (count := sum(map(has_diverged, of_row)))
     ]
+    of_clips = [*stored.notes(tables[0].split), *class_coverage_notes(finished)]
     others = {row: name for row, name in BASELINES.items() if directories.get(row) != directories[WINNER]}
     return FinalResult(
         tables=tables,
         labelled_tables=tuple(_for_readers(table, labels, directories) for table in tables),
         legend=_legend(labels),
         headline=_against_no_search(tables[0], is_same=directories[WINNER] == directories.get(UNSEARCHED)),
-        facts=(*compare_with(tables[0], WINNER, others), *better, *diverged, *stored.notes(tables[0].split)),
+        facts=(*compare_with(tables[0], WINNER, others), *better, *diverged, *of_clips),
     )
 
 

@@ -6,6 +6,8 @@ import pytest
 import gblend as gb
 from gblend.results.comparison import compare_runs
 from gblend.runs.finished_runs import read_run
+from gblend.search.final_comparison import PAPER_SCHEDULE, WINNER
+from gblend.search.verdict import compare_rows
 from tests.support.feature_tables import write_features
 
 pytestmark = pytest.mark.in_process
@@ -33,6 +35,7 @@ def test_every_score_counts_the_classes_that_it_covers(tmp_path, caplog, is_mult
     note = f"The {metric} of label covers only 2 of its 4 classes, because no test clip has the others: c2, c3."
     expected = [note] if metric else []
     assert coverage(caplog.messages) == expected
+    assert coverage(compare_rows({WINNER: [run.path], PAPER_SCHEDULE: [run.path]}).facts) == expected
     for split, notes in (("test", expected), ("val", [])):
         caplog.clear()
         run.evaluate(split=split, views=1, compute=gb.ComputeConfig(in_process=True))
