@@ -66,7 +66,10 @@ class RunSaver:
         # The times of worker 0 decide, because it writes nearly all bytes.
         may_skip = (distributed.rank() > 0 or work_s < least_s) and not is_stop_requested()
         if self.checkpoints is None or not distributed.all_true(may_skip, device=self.checkpoints.device):
-            self.save(run, is_optional=True)
+            is_by_interval = 0 < self.every_steps <= self.unsaved_steps
+            self.save(run)
+            if saves_s and self.checkpoint_every is not None and distributed.rank() == 0:
+                self._warn_if_costly(saves_s[-1], is_by_interval=is_by_interval)
             return
         if distributed.rank() == 0 and not self._skipped_steps and least_s > 2 * self._logged_loss_s:
             self._logged_loss_s = least_s + work_s + saves_s[-1]
@@ -76,9 +79,8 @@ class RunSaver:
             )
         self._skipped_steps = self.unsaved_steps
 
-    def save(self, run: RunState, *, is_optional: bool = False) -> None:
+    def save(self, run: RunState) -> None:
         """Write a checkpoint. Then raise `RunStoppedError` if any worker is asked to stop."""
-        is_by_interval = 0 < self.every_steps <= self.unsaved_steps
         self.unsaved_steps = self._skipped_steps = 0
         if self.checkpoints is None:
             return
@@ -88,8 +90,6 @@ class RunSaver:
         ended_s = time.perf_counter()
         self.saves_s[run.step_stage].append(ended_s - began_s)
         self._working_s += began_s - self._saved_at_s
-        if is_optional and self.checkpoint_every is not None and distributed.rank() == 0:
-            self._warn_if_costly(ended_s - began_s, is_by_interval=is_by_interval)
         self._saved_at_s = ended_s
         if self._vote_on_stop():
             raise RunStoppedError(f"it was stopped and saved: {run.status}")
