@@ -88,8 +88,8 @@ def earlier_splits(path: str, drawn: Mapping[str, Any]) -> dict[str, str]:
 
 
 def earlier_manifest(path: str) -> pa.Table | None:
-    """Return the files, groups and splits of a manifest that is about to be replaced; None if there is none."""
-    names = ["uri", "group", "split"]
+    """Return the files, starts, groups and splits of a manifest that is about to be replaced; None without one."""
+    names = ["uri", "start_s", "group", "split"]
     if exists(path):
         with suppress(pa.ArrowInvalid), open_file(path) as file:
             parquet = pq.ParquetFile(file)

@@ -77,7 +77,7 @@ class FileDecoder:
         """Decode the clips of one file in a separate process."""
         lookup = sources[0].lookup
         # Looking first saves a second pass over each video of a folder of pairs.
-        if lookup is None or lookup.finder.expects_pair:
+        if lookup is None or lookup.finder.expects_pair(lookup.video):
             yield from self._decode([source.paired() for source in sources], decoder)
             return
         with keep_download(sources[0].entry):

@@ -20,6 +20,11 @@ def unscored_class_notes(task: Task, has_clip: Bool[np.ndarray, " classes"], *, 
     if metric not in MEANS_OVER_CLASSES or has_clip.all() or not has_clip.any():
         return []
     absent = [task.classes[at] for at in np.flatnonzero(~has_clip)]
+    if metric == F1:
+        return [
+            f"The F1 of {task.name} covers only {has_clip.sum()} of its {len(has_clip)} classes with {split} clips. "
+            f"Each of the others counts as 0 if it is predicted, and is otherwise left out: {shorten(absent)}."
+        ]
     return [
         f"The {metric_text(metric)} of {task.name} covers only {has_clip.sum()} of its {len(has_clip)} classes, "
         f"because no {split} clip has the others: {shorten(absent)}."

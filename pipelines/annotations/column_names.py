@@ -134,6 +134,11 @@ def is_column_name(name: str) -> bool:
     return name in KNOWN_NAMES or name.startswith("label") or (len(name) < 40 and time_meaning(name)[0] is not None)
 
 
+def is_path_name(name: str) -> bool:
+    """Whether a plain name is one of those of the column with the media files."""
+    return name in COMMON_NAMES["path"].split()
+
+
 def find_columns(
     header: Sequence[str],
     *,

@@ -15,7 +15,7 @@ import pyarrow as pa
 import pyarrow.parquet as pq
 
 from gblend.errors import InputError, shorten
-from gblend.pipelines.annotations.column_names import Columns, is_column_name
+from gblend.pipelines.annotations.column_names import Columns, is_column_name, is_path_name
 from gblend.pipelines.annotations.columns import is_list, pc
 from gblend.pipelines.annotations.json_text import DECODER, parse_json, without_lone_surrogates
 from gblend.pipelines.annotations.labels import LABEL_SEPARATOR, NO_CLASS, join_labels
@@ -270,6 +270,12 @@ def json_rows(text: Text, *, what: str, bad: list[BadRow]) -> list[tuple[int, di
     return _unwrap(rows, what=what)
 
 
+def _names_file(entry: dict[str, Any]) -> bool:
+    """Whether an object has the path of a media file. The ``name`` of a whole dataset has no extension."""
+    paths = (value for name, value in entry.items() if isinstance(value, str) and is_path_name(plain_name(name)))
+    return any(re.search(r"\.[A-Za-z]\w{1,4}$", path) for path in paths)
+
+
 def _unwrap(rows: list[tuple[int, dict[str, Any]]], *, what: str) -> list[tuple[int, dict[str, Any]]]:
     """Return the clips of a file that is a single object, which may be one clip or hold a list of them."""
     if len(rows) != 1:
@@ -277,6 +283,8 @@ def _unwrap(rows: list[tuple[int, dict[str, Any]]], *, what: str) -> list[tuple[
     line, only = rows[0]
     lists = [value for value in only.values() if isinstance(value, list) and value and isinstance(value[0], dict)]
     if len(lists) == 1 and all(isinstance(entry, dict) for entry in lists[0]):
+        if _names_file(only) and not any(map(_names_file, lists[0])):  # One clip with details, such as boxes.
+            return rows
         return [(line, entry) for entry in lists[0]]  # The clips lie beside general information.
     if any(isinstance(value, str) and is_column_name(plain_name(name)) for name, value in only.items()):
         return rows

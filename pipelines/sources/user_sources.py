@@ -1,5 +1,6 @@
 """Manifests of the user's own data: a folder for each class, a table of clips, or annotated events."""
 
+import math
 from collections import Counter
 from dataclasses import replace
 from typing import Any
@@ -117,13 +118,33 @@ def _place_eval_tables(clips: Annotations, flags: SpanFlags) -> Annotations:
 
 
 def _earlier_split(clips: Annotations, is_own: Any, earlier: pa.Table) -> str:
-    """Return the split in which a manifest has the files that only some rows name; empty unless there is one."""
+    """Return the split that a manifest has given some rows; empty if that cannot be told.
+
+    The files that no other rows name tell it. Without any, the rows were val if one of their clips is in val, because a
+    clip that val and test share stays in test.
+    """
     names = clips.table["name"]
     is_elsewhere = pc.is_in(names, to_array(names.filter(pc.invert(is_own))))
     own = to_array(names.filter(pc.and_not(is_own, is_elsewhere)))
     positions = find_paths(own, to_array(earlier["uri"]), root=clips.root)
-    splits = set(earlier["split"].take(positions[positions >= 0]).to_pylist())
-    return splits.pop() if len(splits) == 1 else ""
+    if splits := set(earlier["split"].take(positions[positions >= 0]).to_pylist()):
+        return splits.pop() if len(splits) == 1 else ""
+    splits = _splits_of_spans(clips.table.filter(is_own), earlier, root=clips.root)
+    return next((split for split in ("val", "test") if split in splits), "")
+
+
+def _splits_of_spans(rows: pa.Table, earlier: pa.Table, *, root: str) -> set[str]:
+    """Return the splits of those clips of a manifest that begin within one of the rows."""
+    positions = find_paths(to_array(rows["name"]), to_array(earlier["uri"]), root=root)
+    found = rows.filter(positions >= 0)
+    spans = pa.table(
+        {"uri": earlier["uri"].take(positions[positions >= 0]), "from_s": found["start_s"], "to_s": found["end_s"]}
+    )
+    pairs = spans.join(earlier.select(["uri", "start_s", "split"]), "uri", use_threads=False)
+    start_s = pc.fill_null(pairs["start_s"], 0.0)
+    is_after_start = pc.greater_equal(start_s, pc.fill_null(pairs["from_s"], 0.0))
+    is_before_end = pc.less(start_s, pc.fill_null(pairs["to_s"], math.inf))
+    return set(pairs["split"].filter(pc.and_(is_after_start, is_before_end)).to_pylist())
 
 
 def _note_independence(clips: Annotations, *, remedy: str) -> Annotations:

@@ -26,8 +26,11 @@ class AudioFinder:
 
     def __init__(self) -> None:
         self._audio_in_store = cache(_audio_in_store)
-        self.expects_pair = False
-        """Whether the last video that was looked up has an audio file, as the next one then probably has too."""
+        self._folder_of_pair: str | None = None
+
+    def expects_pair(self, video: str) -> bool:
+        """Return whether the last video that was looked up lies in the same folder, and has an audio file."""
+        return os.path.dirname(video) == self._folder_of_pair
 
     def find(self, video: str) -> AudioFile | None:
         """Return the audio file of the video with this absolute path or URL, if it has one."""
@@ -38,7 +41,7 @@ class AudioFinder:
             folder, name = os.path.split(video)
             changed_ns = os.stat(folder).st_mtime_ns if os.access(folder, os.R_OK) and os.path.isdir(folder) else 0
             audio = _audio_in(folder, changed_ns).get(name)
-        self.expects_pair = audio is not None
+        self._folder_of_pair = None if audio is None else os.path.dirname(video)
         return audio
 
 

@@ -42,6 +42,9 @@ this many distinct values, as one-hot codes and ratings do."""
 YOUTUBE_CLIP = re.compile(r"Y?([A-Za-z0-9_-]{11})_(\d+(?:\.\d+)?)(?:_\d+(?:\.\d+)?)?(?:\.[A-Za-z]\w*)?")
 """Matches the names that copies of Kinetics, AudioSet and VGGSound give a clip: its id, its start and its end."""
 
+WORDS = re.compile(r"[a-z]+(?:_[a-z0-9]+)+")
+"""Matches the stem of numbered files such as ``audio_clips_1.wav``. Hardly any YouTube id looks like that."""
+
 Mask = Bool[np.ndarray, " _clips"]
 Keys = Int64[np.ndarray, " _clips"]
 
@@ -292,8 +295,13 @@ def _origin(uri: str) -> str:
     """
     if not (match := YOUTUBE_CLIP.fullmatch(_file_name(uri))):
         return ""
-    start = float(match[2])
-    return f"{match[1]} {start if start % 1000 else start / 1000}"  # Some copies count milliseconds.
+    video, digits = match.groups()
+    if len(digits) <= 3 and WORDS.fullmatch(video):
+        return ""
+    start = float(digits)
+    # Some copies count milliseconds. The official names count seconds, with leading zeros.
+    is_in_ms = start % 1000 == 0 and not digits.startswith("0")
+    return f"{video} {start / 1000 if is_in_ms else start}"
 
 
 def _keys(kind: str, values: Iterable[str] | Iterable[bytes]) -> Int64[np.ndarray, " values"]:

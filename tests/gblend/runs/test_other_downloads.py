@@ -13,7 +13,13 @@ from tests.support.recorded_steps import TINY
 from tests.support.shards import gradient_clip, write_dataset
 
 VIDEO = "Y-_3456789a"
-TRAINED = [f"train/{VIDEO}_000030_000040.mp4", "clip_000001.mp4", "abcdefghijk.mp4"]
+TRAINED = [
+    f"train/{VIDEO}_000030_000040.mp4",
+    "clip_000001.mp4",
+    "abcdefghijk.mp4",
+    "dog/audio_clips_1.wav",
+    f"{VIDEO}_001000_001010.mp4",
+]
 
 
 def leaks_of(name, run):
@@ -35,6 +41,9 @@ def leaks_of(name, run):
         (f"{VIDEO}_000040_000050.mp4", False),
         ("Y-_3456789b_000030_000040.mp4", False),
         ("clip_000001.mp4", False),
+        ("cat/audio_clips_1.wav", False),
+        (f"{VIDEO}_000001_000011.mp4", False),
+        (f"{VIDEO}_1000000.wav", True),
         ("abcdefghijk.mp4", False),
     ],
 )

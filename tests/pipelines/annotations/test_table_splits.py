@@ -166,6 +166,27 @@ def test_an_existing_directory_keeps_an_eval_table_in_val():
         ]
 
 
+@pytest.mark.parametrize("rows", [10, 4])
+def test_also_if_val_has_all_its_clips(rows):
+    tables = write_tables("train.csv", "val.csv", "test.csv")
+    together = pd.concat(pd.read_csv(name).assign(split=name[:-4]) for name in tables)
+    before = gb.Manifest.from_table(together, videos="media", out="clips.parquet")
+    pd.read_csv("val.csv")[:rows].to_csv("eval.csv", index=False)
+    again = list_clips([*tables, "eval.csv"], MediaRoot(url="media"), groups="", out=".")
+    assert again.table["split"] == before.table["split"]
+
+
+@pytest.mark.parametrize("split", ["val", "test"])
+def test_also_if_it_has_other_segments_of_their_files(split):
+    tables = write_tables("train.csv", "val.csv", "test.csv", start=0.0, end=1.0)
+    segments = pd.concat(map(pd.read_csv, tables[1:])).assign(start=1.0, end=2.0, origin="eval.csv")
+    segments.to_csv("eval.csv", index=False)
+    rows = pd.concat([*(pd.read_csv(name).assign(split=name[:-4]) for name in tables), segments.assign(split=split)])
+    gb.Manifest.from_table(rows, videos="media", out="clips.parquet")
+    again = gb.Manifest.from_table([*tables, "eval.csv"], videos="media", out="clips.parquet")
+    assert splits_by_table(again)["eval.csv"] == {split}
+
+
 def test_alternative_splits_get_a_warning_with_the_tables_of_one():
     clips = pd.concat(map(pd.read_csv, write_tables("a.csv", "b.csv")), ignore_index=True)
     for number in range(3):
