@@ -209,7 +209,7 @@ class Conclusion:
             raise TimeLimitError
         compute = self.prepared.resources() if is_pending else self._search.compute
         cost = sum(plan.branch_epochs for plan in plans)
-        with progress("tune", "branch epochs", total=cost + later_cost, is_shown=is_pending) as bar:
+        with progress("tune", "branch epochs", total=cost + later_cost, is_shown=is_pending, skips_start=True) as bar:
             train_plans(
                 plans,
                 compute,
