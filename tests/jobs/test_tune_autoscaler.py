@@ -75,8 +75,8 @@ def test_the_search_of_the_readme_grows_the_cluster_and_survives_a_lost_node(rea
     assert {trial.state for trial in trials} <= {"finished", "stopped"}
     assert not any((out / part).exists() for part in ("race", "final"))
     winner = json.loads((out / "best.json").read_text())["about"]["trial"]
-    model = gb.load_run(out)
-    assert (model.path, model.to_json()["workers"]) == (f"{trials[winner].directory}/run", 8)
+    assert gb.load_run(out).path == f"{trials[winner].directory}/run"
+    assert json.loads((out / f"trials/{winner:04d}/run/result.json").read_text())["workers"] == 8
     heads = json.loads((out / f"scores/{winner:04d}.json").read_text())["heads"]
     # Guessing reaches 27 of the 48 clips in one of 1,000 attempts.
     assert all(heads[name]["metrics"]["accuracy"] >= 27 / 48 for name in ("rgb", "logmel", "fused")), heads
