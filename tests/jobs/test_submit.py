@@ -115,9 +115,8 @@ gb.fit(data, config, out="run", compute=gb.ComputeConfig(workers=int(sys.argv[2]
 """
 
 
-@pytest.mark.parametrize(
-    "workers", [pytest.param(1, marks=pytest.mark.slow), pytest.param(2, marks=pytest.mark.release)]
-)
+@pytest.mark.release
+@pytest.mark.parametrize("workers", [1, 2])
 def test_workers_stay_in_the_uploaded_directory(job_server, tmp_path, workers):
     project = tmp_path / "project"
     project.mkdir()

@@ -41,7 +41,12 @@ def assert_advises_gpus(comparison):
             ["probe-free", f"naive({PLAIN})", f"probe-free({PLAIN})"],
             marks=pytest.mark.report,
         ),
-        (f"naive({PLAIN},{RATE})", {"folds": 5, "seeds": [1]}, [f"probe-free({PLAIN},{RATE})"]),
+        pytest.param(
+            f"naive({PLAIN},{RATE})",
+            {"folds": 5, "seeds": [1]},
+            [f"probe-free({PLAIN},{RATE})"],
+            marks=pytest.mark.release,
+        ),
     ],
 )
 def test_the_command_trains_only_the_untried_methods(tmp_path, monkeypatch, naive, repeats, added):

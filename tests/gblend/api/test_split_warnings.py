@@ -31,6 +31,7 @@ def auto(source):
     return result, warning
 
 
+@pytest.mark.release
 def test_mixed_tables_are_named_with_commands_that_keep_them_apart(clips):
     clips[:40].to_csv("last year.csv", index=False)
     clips[40:].to_csv("this year.csv", index=False)

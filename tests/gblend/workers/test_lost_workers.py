@@ -62,7 +62,7 @@ class Outlive:
                 os._exit(0)
 
 
-@pytest.mark.parametrize("workers", [1, 2])
+@pytest.mark.parametrize("workers", [1, pytest.param(2, marks=pytest.mark.release)])
 def test_a_lost_worker_does_not_overwrite_the_run_of_its_successor(workers, tmp_path, ray_session):
     compute = ComputeConfig(workers=workers)
     with claim_output(str(tmp_path)), listen_to_workers(compute) as listener:

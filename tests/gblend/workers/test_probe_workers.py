@@ -83,6 +83,7 @@ def poll_until(poll: PollProbes, count: int) -> dict[str, State]:
     return results
 
 
+@pytest.mark.release
 def test_probe_on_its_own_workers_gives_the_same_bits_after_one_of_them_is_killed(
     ray_session, data, shared, tmp_path, lines
 ):
