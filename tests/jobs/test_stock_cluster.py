@@ -36,7 +36,7 @@ from tests.test_guides import with_flags
 PROJECT = tomllib.loads((ROOT / "pyproject.toml").read_text())["project"]
 SETUP = ROOT / "jobs/cluster/environment/setup.py"
 
-SUBMITTED = {"train": f"{shlex.join(to_flags(SETTINGS))} --epochs 6 --schedule ''", "predict": "--clips 1"}
+SUBMITTED = {"train": f"{shlex.join(to_flags(SETTINGS))} --epochs 6", "predict": "--clips 1"}
 """Their drivers, and the workers of Ray Train and Ray Data, must find gblend. test_demo_ray.py submits all jobs."""
 
 
@@ -136,7 +136,7 @@ def test_the_commands_of_the_manual_lead_from_videos_to_right_predictions(tmp_pa
     lines = re.findall(r"^ray job submit (.*)", section.replace("\\\n", " "), flags=re.MULTILINE)
     commands = [shlex.split(line.replace("/shared", str(tmp_path))) for line in lines]
     by_job = {words[words.index("gblend") + 1]: words for words in commands}
-    assert [*by_job] == ["preprocess", "tune", "train", "predict"]
+    assert [*by_job] == ["preprocess", "train", "tune", "predict"]
     assert len({tuple(words[: words.index("gblend")]) for words in commands}) == 1
     with stock_cluster(python, variables) as cluster:
         for job, flags in SUBMITTED.items():
