@@ -6,8 +6,10 @@ function on the path of every sample slows the tests.
 """
 
 import os
+import random
 from pathlib import Path
 
+import pytest
 from beartype import BeartypeConf
 from beartype.claw import beartype_package
 from jaxtyping import install_import_hook
@@ -29,6 +31,9 @@ BEARTYPE = BeartypeConf(
 
 def check_types() -> None:
     """Check all modules of gblend that are imported from now on, in this process."""
+    # beartype picks the item of a sequence that it checks with the global generator, which belongs to the code under
+    # test and to Hypothesis. Its only setting, `is_random=False`, would check nothing but first items.
+    pytest.MonkeyPatch().setattr("beartype._check.code.codemain.getrandbits", random.Random(0).getrandbits)
     folders = os.walk(ROOT / "gblend", followlinks=True)  # Three of them are links.
     files = [Path(folder, name) for folder, _, names in folders for name in names if name.endswith(".py")]
     with_axes = [file.relative_to(ROOT).with_suffix("") for file in files if "jaxtyping" in file.read_text()]
