@@ -116,6 +116,18 @@ def test_ave_has_no_video_of_val_or_test_in_train(make, root):
     assert sum(row["split"] != "train" for row in clips) == len(rows["val"]) + len(rows["test"])
 
 
+def test_ave_keeps_each_event_of_a_video_and_one_of_exact_repeats(make, tmp_path):
+    events = {"train": [("Bark", "a"), ("Cat", "a"), ("Bus", "b"), ("Bus", "b")], "val": [("Cat", "c")]}
+    events["test"] = [("Bark", "d"), ("Goat", "d")]
+    for split, of_split in events.items():
+        text = "".join(f"{label}&{letter * 11}&good&0&10\n" for label, letter in of_split)
+        (tmp_path / f"{split}Set.txt").write_text(text)
+    clips, _ = make("ave", [f"{letter * 11}.mp4" for letter in "abcd"], "--annotations", str(tmp_path))
+    expected = {(split, *event) for split, of_split in events.items() for event in of_split}
+    assert sorted((row["split"], row["label"], row["uri"][0]) for row in clips) == sorted(expected)
+    assert len({row["clip_id"] for row in clips}) == len(clips)
+
+
 def test_ucf101_keeps_source_videos_together_and_says_which_classes_are_silent(make, root):
     train, test = ([line.split()[0] for line in lines(root / f"ucf101/{name}list01.txt")] for name in ("train", "test"))
     rows, report = make("ucf101", [*train, *test], "--annotations", str(root / "ucf101"))

@@ -1,14 +1,30 @@
 """A process that lives through many renewals of the keys in a file."""
 
 import gc
+import subprocess
+import sys
 import weakref
 
+import psutil
 import pytest
 
 from benchmarks.shared.fault_proxy import fault_proxy, issue_key
 from gblend.storage.files import Store
 from gblend.storage.s3_ranges import read_range
 from tests.support.cloud_servers import clients_of
+from tests.support.paths import ROOT
+
+READ_FOR_EACH_LINE = """
+import sys
+from gblend.process.collector import collect_rarely
+from gblend.storage.files import Store
+from gblend.storage.s3_ranges import read_range
+
+collect_rarely()  # As in the commands.
+store = Store(sys.argv[1])
+for _ in sys.stdin:
+    print(store.request("file", lambda fs, path: read_range(fs, path, 0, 3)).decode(), flush=True)
+"""
 
 
 @pytest.fixture
@@ -54,3 +70,17 @@ def test_replaced_clients_are_freed_without_the_collectors_help(renew, s3_bucket
         assert [session() for session in sessions[:2]] == [None, None]
     finally:
         gc.enable()
+
+
+@pytest.mark.release
+def test_48_renewals_cost_less_than_60_mib(renew, s3_bucket):
+    """A new process, because one that has freed memory can take it again without growing."""
+    command = [sys.executable, "-c", READ_FOR_EACH_LINE, f"s3://{s3_bucket}"]
+    sizes = []
+    with subprocess.Popen(command, cwd=ROOT, stdin=subprocess.PIPE, stdout=subprocess.PIPE, text=True) as process:
+        for number in range(1 + 48):
+            renew(f"KEY{number}")
+            print(file=process.stdin, flush=True)
+            assert process.stdout.readline() == "con\n"
+            sizes.append(psutil.Process(process.pid).memory_info().rss)
+    assert sizes[-1] - sizes[0] < 60 * 2**20

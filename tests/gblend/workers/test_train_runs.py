@@ -12,6 +12,7 @@ import time
 from collections.abc import Callable
 from dataclasses import replace
 from pathlib import Path
+from types import SimpleNamespace
 
 import pytest
 
@@ -19,10 +20,11 @@ from benchmarks.shared.processes import descendants
 from gblend.config import ComputeConfig
 from gblend.data.run_data import load_run_data
 from gblend.methods import RunSpec
+from gblend.process.durations import periodic_log
 from gblend.runs.plan import Plan, PlannedRun, make_plan
 from gblend.runs.runner import Runner
 from gblend.workers.restarts import TaskError
-from gblend.workers.train_runs import RunsReport, raise_failures, train_here, train_on_cluster
+from gblend.workers.train_runs import RunsReport, raise_failures, train_here, train_on_cluster, train_plans
 from gblend.workers.worker import TrainRun
 from tests.support.interrupted_runs import assert_same_run, killing
 from tests.support.paths import ROOT
@@ -60,6 +62,23 @@ def test_more_runs_at_once_than_gpus_are_refused(data, tmp_path, monkeypatch):
     compute = ComputeConfig(gpus_per_worker=1.0, parallel_runs=3)
     with pytest.raises(ValueError, match=r"3 runs at the same time with 1 GPUs each need more than the 2 GPUs"):
         train_here([plan_runs(data, tmp_path)], compute, report=lambda *_: None)
+
+
+def test_the_time_left_leaves_out_the_start_of_the_workers(data, tmp_path, monkeypatch):
+    clock = SimpleNamespace(now_s=0.0)
+    logged = []
+
+    def train(*_, report, **__):
+        for clock.now_s, share in ((0.0, 0.0), (600.0, 0.25), (660.0, 0.5)):
+            report(share, "")
+
+    def log(*what, say, **options):
+        return periodic_log(*what, say=logged.append, clock=lambda: clock.now_s, **options)
+
+    monkeypatch.setattr("gblend.workers.train_runs.train_here", train)
+    monkeypatch.setattr("gblend.process.progress.periodic_log", log)
+    train_plans([plan_runs(data, tmp_path, methods=("naive",))], ComputeConfig(), storage=str(tmp_path))
+    assert logged[-1].endswith(", 2:00 left")  # With the start, it would be 11:00.
 
 
 def assert_same_runs(out: Path, expected: Path) -> None:
