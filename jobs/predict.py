@@ -148,7 +148,7 @@ def predict(
                 predictions, top=top, out=out and absolute(out), format=format, is_single=is_single
             )
     media = MediaRoot(follow_links=follow_links, frame_rate_hz=frame_rate)
-    sources, total = find_sources(expand_patterns(given), media)
+    sources, total = find_sources(expand_patterns(given), media, pairs_later=True)
     require(0 < every < float("inf"), "stride_s", "a positive number of seconds", every)
     events_as = event_format(out, format, videos=total)
     refuse_unused(predict, "with --stride-s", top=top, clips=clips, crops=crops, videos=videos)

@@ -92,7 +92,7 @@ class DetectionMixin(RunModels):
         require_gpu_type(accelerator_type, device=device)
         require_device(device, may_be_remote=True)
         media = MediaRoot(follow_links=follow_links, frame_rate_hz=frame_rate)
-        sources, total = find_sources(expand_patterns(files), media)
+        sources, total = find_sources(expand_patterns(files), media, pairs_later=True)
         model, job = self._load(device, precision, data, limits, raft_weights)
         window_s(model.trained)  # Rejects runs that read whole texts, before any encoder is loaded.
         rules, text = rules_for(

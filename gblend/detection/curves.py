@@ -23,6 +23,7 @@ from gblend.inference.clip_prediction import (
     why_missing,
 )
 from gblend.inference.computing import computing
+from gblend.inference.inputs.audio_beside import AudioLookup
 from gblend.inference.muted_audio import audio_notes, without_muted_audio
 from gblend.inference.video_parts import SlidingWindow, VideoPart, cut_windows, decode_video, frames_read
 from gblend.pipelines.decoding.clip_types import AudioFile, ClipFailure, DecodeJob, EncodedClip
@@ -80,6 +81,7 @@ def predict_curves(
     every_s: float = 1.0,
     name: str = "",
     audio: AudioFile | None = None,
+    lookup: AudioLookup | None = None,
     report: Callable[[float, float | None], object] = lambda *_: None,
     watch: Callable[[VideoPart], object] | None = None,
 ) -> Curves | ClipFailure:
@@ -87,7 +89,7 @@ def predict_curves(
 
     The video is called ``name`` in the result, by default its path below the root. ``report`` receives the seconds
     that are done, and the length that the video states, if it does. ``watch`` receives every part of the video,
-    with a frame for every second.
+    with a frame for every second. For ``lookup``, see `decode_video`.
     """
     require(every_s > 0, "stride_s", "positive", every_s)
     length_s, window = 0.0, SlidingWindow(every_s=every_s, length_s=window_s(trained))
@@ -100,7 +102,7 @@ def predict_curves(
     predictions: dict[int, StepPrediction] = {}
     notes, failures = dict[str, None](), dict[float, ClipFailure]()
     try:
-        for part in decode_video(entry, job, window, audio=audio):
+        for part in decode_video(entry, job, window, audio=audio, lookup=lookup):
             if isinstance(part.outcome, ClipFailure):
                 failures[part.start_s] = part.outcome
                 continue

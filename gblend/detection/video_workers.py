@@ -76,6 +76,8 @@ class VideoPredictor:
         timeline = Timeline(features=with_window_rate(self.job.features, self.model.trained)) if self.for_page else None
         if not source.entry.uri:
             return VideoPrediction(curves=EMPTY_FOLDER, timeline=timeline)
+        if source.lookup is not None and source.lookup.is_free:
+            source = source.paired()
         with source.on_disk() as file:
             curves = predict_curves(
                 file.entry,
@@ -85,6 +87,7 @@ class VideoPredictor:
                 every_s=self.every_s,
                 name=source.name,
                 audio=source.audio,
+                lookup=source.lookup,
                 report=report,
                 watch=None if timeline is None else timeline.add,
             )
@@ -107,7 +110,8 @@ def predict_videos(
                 yield from _predict_here(sources, predictor, total=total, step=step)
             return
         with connect(uses_ray_data=True):
-            yield from _predict_on_cluster(list(sources), predictor, step=step)
+            # The nodes are checked for the same audio files as here, so these must be known beforehand.
+            yield from _predict_on_cluster([each.paired() for each in sources], predictor, step=step)
 
 
 def _predict_here(

@@ -15,6 +15,7 @@ from gblend.data.embedding_source import EmbeddingSource
 from gblend.data.run_dataset_info import RunDatasetInfo
 from gblend.data.stored_clip import StoredClip
 from gblend.inference.clip_windows import DecodedWindows, FileCut, cut_file
+from gblend.inference.inputs.audio_beside import has_own_audio
 from gblend.inference.inputs.sources import EMPTY_FOLDER, Source
 from gblend.inference.video_parts import count_frames, first_frame
 from gblend.pipelines.decoding.clip_types import (
@@ -76,8 +77,7 @@ class FileDecoder:
     def decode(self, sources: Sequence[Source], decoder: DecoderClient) -> Iterator[DecodedFile]:
         """Decode the clips of one file in a separate process."""
         lookup = sources[0].lookup
-        # Looking first saves a second pass over each video of a folder of pairs.
-        if lookup is None or lookup.finder.expects_pair(lookup.video):
+        if lookup is None or lookup.is_free:
             yield from self._decode([source.paired() for source in sources], decoder)
             return
         with keep_download(sources[0].entry):
@@ -216,7 +216,7 @@ def _has_own_audio(decoded: DecodedFile) -> bool:
     if isinstance(decoded, ClipFailure):
         return False
     clips = decoded.clips if isinstance(decoded, DecodedWindows) else [decoded]
-    return all(clip.presence["has_audio"] and not clip.presence["silent"] for clip in clips)
+    return all(map(has_own_audio, clips))
 
 
 def _breaks_off(window: EncodedClip) -> bool:

@@ -14,9 +14,10 @@ decoder reads the video once and gives every frame to all parts that need it.
 
 import math
 from bisect import bisect_left
-from collections.abc import Iterable, Iterator, Mapping, Sequence
-from contextlib import ExitStack
+from collections.abc import Callable, Generator, Iterable, Iterator, Mapping, Sequence
+from contextlib import ExitStack, closing
 from dataclasses import dataclass, replace
+from functools import cache
 from typing import Any
 
 import numpy as np
@@ -31,6 +32,7 @@ from gblend.data.image_reader import ImageReader
 from gblend.data.stored_clip import Encoded, StoredClip, decode_clip_rows
 from gblend.data.windows import start_count
 from gblend.embedding.clip_encoder import ClipEncoder, chosen_frames
+from gblend.inference.inputs.audio_beside import AudioLookup, has_own_audio
 from gblend.pipelines.decoding.clip_types import (
     AudioFile,
     ClipFailure,
@@ -117,33 +119,58 @@ class VideoPart:
     """Length that the video states, if it does. It may be wrong."""
 
 
+Parts = Generator[VideoPart, None, None]
+
+
 def decode_video(
-    entry: MediaEntry, job: DecodeJob, window: SlidingWindow, *, audio: AudioFile | None = None
+    entry: MediaEntry,
+    job: DecodeJob,
+    window: SlidingWindow,
+    *,
+    audio: AudioFile | None = None,
+    lookup: AudioLookup | None = None,
 ) -> Iterator[VideoPart]:
     """Yield the parts of a video, each while the next one is decoded. A remote video is downloaded once.
 
-    Frames that no window reads are empty, except one for every second, which the page of a video shows.
+    Frames that no window reads are empty, except one for every second, which the page of a video shows. With
+    ``lookup`` in place of ``audio``, the audio file is searched at the first part that needs one.
 
     Raises:
         DecodeError: There is no such file, or it cannot be fetched.
     """
+    job = replace(job, features=job.features.as_dense())  # Windows begin anywhere.
+    decoder = shared_decoder()  # That of the caller's thread, and not of the one that reads ahead.
     with ExitStack() as files:
         path = files.enter_context(entry.on_disk(max_bytes=job.limits.max_file_bytes))
-        if audio is not None:
-            audio_file = audio.entry_beside(entry).on_disk(max_bytes=job.limits.max_file_bytes)
-            audio = audio.copied_to(files.enter_context(audio_file))
-        if not entry.root.is_local:
-            entry = entry.copied_to(path)
-        job = replace(job, features=job.features.as_dense())  # Windows begin anywhere.
-        source = SourceRequest(
-            entry=entry, clips=(), modalities=job.features.modalities, threads=DECODER_THREADS, audio=audio
-        )
-        yield from read_ahead(_decode_local(shared_decoder(), source, job, window))
+        local = entry if entry.root.is_local else entry.copied_to(path)
+        source = SourceRequest(entry=local, clips=(), modalities=job.features.modalities, threads=DECODER_THREADS)
+
+        def decode(audio: AudioFile | None) -> Parts:
+            if audio is not None:
+                audio_file = audio.entry_beside(entry).on_disk(max_bytes=job.limits.max_file_bytes)
+                audio = audio.copied_to(files.enter_context(audio_file))
+            return _decode_local(decoder, replace(source, audio=audio), job, window)
+
+        yield from read_ahead(decode(audio) if lookup is None else _pair_when_needed(decode, lookup))
 
 
-def _decode_local(
-    decoder: DecoderClient, source: SourceRequest, job: DecodeJob, window: SlidingWindow
-) -> Iterator[VideoPart]:
+def _pair_when_needed(decode: Callable[[AudioFile | None], Parts], lookup: AudioLookup) -> Parts:
+    """Yield the parts of a video with its own audio, and from the first one that lacks it, with its audio file."""
+    find_audio = cache(lookup.find)  # A folder that keeps changing would be listed for every silent part.
+    done = set[range]()
+    with closing(decode(None)) as parts:
+        for part in parts:
+            if isinstance(part.outcome, EncodedClip) and not has_own_audio(part.outcome) and find_audio():
+                break
+            done.add(part.steps)
+            yield part
+        else:
+            return
+    # From the start again, because the noise that some audio decoders add depends on where they begin.
+    yield from (part for part in decode(find_audio()) if part.steps not in done)
+
+
+def _decode_local(decoder: DecoderClient, source: SourceRequest, job: DecodeJob, window: SlidingWindow) -> Parts:
     stated = decoder.measure(source.entry)
     video_s = stated.length_s
     seen_s = 0.0

@@ -14,7 +14,7 @@ import pyarrow as pa
 from gblend.errors import StoreError
 from gblend.pipelines.annotations.audio_files import audio_beside
 from gblend.pipelines.annotations.files import is_utf8
-from gblend.pipelines.decoding.clip_types import AudioFile
+from gblend.pipelines.decoding.clip_types import AudioFile, EncodedClip
 from gblend.storage.files import list_directory
 from gblend.storage.store_errors import is_refused
 
@@ -26,22 +26,18 @@ class AudioFinder:
 
     def __init__(self) -> None:
         self._audio_in_store = cache(_audio_in_store)
-        self._folder_of_pair: str | None = None
+        self._folder_of_pair: tuple[str, int] | None = None
 
     def expects_pair(self, video: str) -> bool:
-        """Return whether the last video that was looked up lies in the same folder, and has an audio file."""
-        return os.path.dirname(video) == self._folder_of_pair
+        """Return whether the last video that was looked up has an audio file, and its listing serves this one too."""
+        return self._folder_of_pair is not None and _folder_of(video) == self._folder_of_pair
 
     def find(self, video: str) -> AudioFile | None:
         """Return the audio file of the video with this absolute path or URL, if it has one."""
-        if "://" in video:
-            folder, _, name = video.rpartition("/")
-            audio = self._audio_in_store(folder).get(name)
-        else:
-            folder, name = os.path.split(video)
-            changed_ns = os.stat(folder).st_mtime_ns if os.access(folder, os.R_OK) and os.path.isdir(folder) else 0
-            audio = _audio_in(folder, changed_ns).get(name)
-        self._folder_of_pair = None if audio is None else os.path.dirname(video)
+        folder, changed_ns = _folder_of(video)
+        pairs = self._audio_in_store(folder) if "://" in video else _audio_in(folder, changed_ns)
+        audio = pairs.get(os.path.basename(video))
+        self._folder_of_pair = None if audio is None else (folder, changed_ns)
         return audio
 
 
@@ -51,6 +47,28 @@ class AudioLookup:
 
     finder: AudioFinder
     video: str
+
+    @property
+    def is_free(self) -> bool:
+        """Whether looking takes no listing. In a folder of pairs, looking at once saves a second pass over a video."""
+        return self.finder.expects_pair(self.video)
+
+    def find(self) -> AudioFile | None:
+        """Return the audio file of the video, if it has one. This may list its folder."""
+        return self.finder.find(self.video)
+
+
+def has_own_audio(clip: EncodedClip) -> bool:
+    """Whether a clip would not take its audio from a file beside its video."""
+    return clip.presence["has_audio"] and not clip.presence["silent"]
+
+
+def _folder_of(video: str) -> tuple[str, int]:
+    """Return a video's folder and the time of its last change, which is 0 if it is remote or cannot be listed."""
+    if "://" in video:
+        return video.rpartition("/")[0], 0
+    folder = os.path.dirname(video)
+    return folder, os.stat(folder).st_mtime_ns if os.access(folder, os.R_OK) and os.path.isdir(folder) else 0
 
 
 def names_in_store(folder: str) -> list[str]:

@@ -116,7 +116,7 @@ class Source:
         """Return the source with its audio file, if it has one. This may list its folder."""
         if self.lookup is None:
             return self
-        return replace(self, audio=self.lookup.finder.find(self.lookup.video), lookup=None)
+        return replace(self, audio=self.lookup.find(), lookup=None)
 
     def files(self, *, with_text: bool) -> list[MediaEntry]:
         """Return the entries of the file, of its audio file, and of its possible sidecar text files."""
@@ -353,7 +353,7 @@ def find_sources(
 ) -> tuple[Iterable[Source], int | None]:
     """Return the files and their number. An iterator may have no end, so it is not read ahead, and has no number.
 
-    ``pairs_later`` leaves the search for audio files to the `FileDecoder` of this process.
+    ``pairs_later`` leaves the search for audio files to the code that decodes them in this process.
     """
     if isinstance(files, Mapping) or (getattr(files, "ndim", 1) > 1):
         raise InputError(f"files must be media files, got a {type(files).__name__}; `predict` also takes features")
