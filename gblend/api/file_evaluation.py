@@ -45,6 +45,7 @@ from gblend.results.text_format import capitalize, decimal
 from gblend.runs.evaluation_files import evaluation_path
 from gblend.runs.identity.leaks import FileLeaks, file_leaks
 from gblend.runs.identity.seen_clips import ScoredClips, tensor_keys
+from gblend.runs.identity.youtube_origins import segment_origins
 from gblend.runs.trained_network import TrainedNetwork
 from gblend.schemas import SPLITS, Task
 from gblend.schemas.features import FeatureSpec, RgbSpec, WaveformSpec, fingerprint_of
@@ -245,6 +246,7 @@ def _identify_clips(manifest: Manifest, media: MediaRoot, job: DecodeJob) -> Sco
         uris=uris,
         digests=media.digests(uris),
         tensors=tensor_keys(clip.tensors for clip in features),
+        origins=segment_origins(uris, manifest.table["start_s"].to_pylist()),
     )
 
 

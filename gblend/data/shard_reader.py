@@ -37,7 +37,7 @@ class ClipReader:
         self.files = ShardFiles(data) if isinstance(data, str) else data
         self.modalities = modalities
         """Those of the run."""
-        self._info = info
+        self.info = info
         self._clips = {shard.name: shard.clips for shard in info.shards}
         self._open = _OpenFiles(self.files)
 
@@ -49,7 +49,7 @@ class ClipReader:
     def read(self, shard: str, row: int, modalities: tuple[str, ...] | None = None) -> StoredClip:
         """Read the given modalities of one clip; None reads all modalities of this reader."""
         selected = self.modalities if modalities is None else modalities
-        return decode_clip_rows(self.read_rows(shard, row, selected), self._info.columns)
+        return decode_clip_rows(self.read_rows(shard, row, selected), self.info.columns)
 
     def read_rows(self, shard: str, row: int, modalities: tuple[str, ...]) -> dict[str, pa.RecordBatch]:
         """Return the row of one clip in the file of every given modality."""
@@ -71,7 +71,7 @@ class ClipReader:
                 return np.full(entry["n_frames"][0].as_py() * entry["n_mels"][0].as_py(), np.nan, dtype=np.float16)
             return [b""] * len(entry["image_bytes"][0].values or ())
 
-        clip = decode_clip_rows(rows, self._info.columns, values_of)
+        clip = decode_clip_rows(rows, self.info.columns, values_of)
         for name, part in choose(clip).items():
             values = getattr(clip, name)
             if name == "logmel":
@@ -88,7 +88,7 @@ class ClipReader:
 
     def _open_and_check(self, shard: str, file: str, modality: str) -> ClipFile:
         path, opened = self.files.path(shard, file), self.files.open_clips(shard, file)
-        require_file(opened.schema, modality, self._info, path)
+        require_file(opened.schema, modality, self.info, path)
         require_clips(opened.num_record_batches, self._clips[shard], path)
         return opened
 

@@ -101,16 +101,19 @@ def read_ledger(data: str) -> pa.Table | None:
     return ledger
 
 
-def read_annotations_table(data: str, file: str) -> pa.Table:
-    """Read the annotations that a dataset has beside its shards, from the file that ``dataset.json`` names."""
+def read_annotations_table(data: str, file: str, *, columns: list[str] | None = None) -> pa.Table:
+    """Read the annotations that a dataset has beside its shards, from the file that ``dataset.json`` names.
+
+    Without ``columns``, all are read.
+    """
     hint = f"delete {DATASET_FILE} beside it and {HINT}"  # Otherwise that job would read the table, too.
-    table = _find_table(data, file, hint=hint)
+    table = _find_table(data, file, hint=hint, columns=columns)
     if table is None:
         raise InputError(f"{data.rstrip('/')}/{file} is missing; {hint}")
     return table
 
 
-def _find_table(data: str, file: str, *, hint: str) -> pa.Table | None:
+def _find_table(data: str, file: str, *, hint: str, columns: list[str] | None = None) -> pa.Table | None:
     """Read a Parquet file of a dataset; None if there is none.
 
     Only this thread reads it: a thread of Arrow that still holds the bytes when Python ends would abort the process.
@@ -118,7 +121,7 @@ def _find_table(data: str, file: str, *, hint: str) -> pa.Table | None:
     """
     stored = Store(data).read(file)
     try:
-        return None if stored is None else pq.ParquetFile(pa.BufferReader(stored)).read(use_threads=False)
+        return None if stored is None else pq.ParquetFile(pa.BufferReader(stored)).read(columns, use_threads=False)
     except pa.ArrowInvalid as error:
         raise InputError(f"{data.rstrip('/')}/{file} is not a Parquet file ({error}); {hint}") from None
 

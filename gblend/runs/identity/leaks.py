@@ -189,8 +189,8 @@ def _origin_notes(run: str, mask: Mask, clips: ScoredClips, *, kind: str) -> lis
     if not mask.any():
         return []
     return [
-        f"{mask.sum()} of the {len(mask)} {kind} may come from training files of {run}. Their names have the YouTube "
-        f"id and the start of one: {shorten(_files(clips, mask))}. If they are the same clips, the score is too high."
+        f"{mask.sum()} of the {len(mask)} {kind} may come from training files of {run}. They have the YouTube id "
+        f"and the start of one: {shorten(_files(clips, mask))}. If they are the same clips, the score is too high."
     ]
 
 

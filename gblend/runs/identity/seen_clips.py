@@ -8,8 +8,6 @@ about 5 bytes per key, and a clip has two to four keys. Among two million clips 
 """
 
 import json
-import posixpath
-import re
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
 from hashlib import sha256
@@ -25,6 +23,7 @@ from gblend.errors import InputError
 from gblend.pipelines.media.digests import NO_DIGEST, VARIABLE_RATE, Digest
 from gblend.pipelines.media.names import is_frame_folder
 from gblend.pipelines.shards.media_digests import read_digests
+from gblend.runs.identity.youtube_origins import file_name, named_origin, stored_origins
 from gblend.schemas.layout import feature_file
 from gblend.storage.documents import DAMAGED
 from gblend.storage.files import Store, read_bytes, write_bytes
@@ -38,12 +37,6 @@ MAX_COPIES = 4
 MAX_CATEGORY_VALUES = 7
 """Clips with equal tensors are copies, unless there are more than `MAX_COPIES` of them and the tensors have at most
 this many distinct values, as one-hot codes and ratings do."""
-
-YOUTUBE_CLIP = re.compile(r"Y?([A-Za-z0-9_-]{11})_(\d+(?:\.\d+)?)(?:_\d+(?:\.\d+)?)?(?:\.[A-Za-z]\w*)?")
-"""Matches the names that copies of Kinetics, AudioSet and VGGSound give a clip: its id, its start and its end."""
-
-WORDS = re.compile(r"[a-z]+(?:_[a-z0-9]+)+")
-"""Matches the stem of numbered files such as ``audio_clips_1.wav``. Hardly any YouTube id looks like that."""
 
 Mask = Bool[np.ndarray, " _clips"]
 Keys = Int64[np.ndarray, " _clips"]
@@ -60,6 +53,8 @@ class ScoredClips:
     """By file. Files on web servers and rows of tables have none."""
     tensors: Mapping[str, Keys] = field(default_factory=dict)
     """By modality, the key of each clip's values."""
+    origins: Sequence[str] = ()
+    """The result of `segment_origins`."""
 
 
 @dataclass(frozen=True, kw_only=True, slots=True, eq=False)
@@ -71,7 +66,7 @@ class Matches:
     same_samples: Mask
     """Only samples of its bytes can be compared, and several training files have them, such as silent WAV files."""
     same_origin: Mask
-    """Its name has the YouTube id and the start of a training clip, as in another download. That proves nothing,
+    """It has the YouTube id and the start of a training clip, as in another download. That proves nothing,
     because a name such as ``recording01_000000_000010`` looks the same."""
     same_name: Mask
     """Its contents cannot be compared, and a training file has its name."""
@@ -122,7 +117,7 @@ class SeenClips:
             if not is_comparable.all():
                 same_name |= ~is_comparable & self._has_name(clips.uris, store)
             incomparable |= ~is_same_store
-        same_origin = self._has_origin(clips.uris) & ~(same | same_samples)
+        same_origin = self._has_origin(clips) & ~(same | same_samples)
         same_name &= ~(same | same_samples | same_origin)
         incomparable &= ~(same | same_samples | same_origin | same_name)
         return Matches(
@@ -169,18 +164,21 @@ class SeenClips:
         # A value that different training clips share, such as that of a category, identifies none of them.
         return are_all_known & (counts == 1).any(axis=1)
 
-    def _has_origin(self, uris: Sequence[str]) -> Mask:
-        origins = {row: origin for row, uri in enumerate(uris) if (origin := _origin(uri))}
+    def _has_origin(self, clips: ScoredClips) -> Mask:
+        uris = clips.uris
+        origins = {row: origin for row, uri in enumerate(uris) if (origin := named_origin(uri))}
         rows = [*origins]
         has_origin = np.zeros(len(uris), bool)
         has_origin[rows] = self._count("origin", origins.values()) > 0
         for store in self.stores:  # Runs up to 0.11.0 have only the names.
             has_origin[rows] |= self._has_name([uris[row] for row in rows], store)
+        if clips.origins:
+            has_origin |= self._count("origin", clips.origins) > 0
         return has_origin
 
     def _has_name(self, uris: Sequence[str], store: str) -> Mask:
         # Runs up to 0.7.0 have the paths below the root instead of the names.
-        return (self._count(f"name {store}", map(_file_name, uris)) > 0) | (self._count(f"path {store}", uris) > 0)
+        return (self._count(f"name {store}", map(file_name, uris)) > 0) | (self._count(f"path {store}", uris) > 0)
 
     def _shared_tensors(self, clips: ScoredClips) -> list[str]:
         return [name for name in self.tensors if name in clips.tensors]
@@ -201,6 +199,7 @@ def identify_stored_clips(clips: StoredClipDataset, runs: Sequence[SeenClips]) -
         uris=list(clips.index.uris),
         digests=read_digests(Store(clips.reader.files.data)) if has_files else {},
         tensors=dict(zip(modalities, _stored_tensor_keys(clips, modalities).T, strict=True)),
+        origins=stored_origins(clips) if has_files else (),
     )
 
 
@@ -235,14 +234,15 @@ def _are_categories(clips: StoredClipDataset, modalities: Sequence[str], *, firs
     return is_category
 
 
-def seen_files(files: Mapping[str, Digest], *, run: str = "") -> SeenClips:
-    """Describe training files, given each path's digest or `NO_DIGEST`."""
+def seen_files(files: Mapping[str, Digest], *, run: str = "", origins: Iterable[str] = ()) -> SeenClips:
+    """Describe training files, given each path's digest or `NO_DIGEST`, and the `segment_origins` of their clips."""
     names_by_store: dict[str, list[str]] = {}
     for uri, digest in files.items():
-        names_by_store.setdefault(digest.store, []).append(_file_name(uri))
+        names_by_store.setdefault(digest.store, []).append(file_name(uri))
     digests = [str(digest) for digest in files.values() if digest != NO_DIGEST]
     samples = [str(digest.of_samples()) for digest in files.values() if digest.whole]
-    parts = [_keys("file", digests), _keys("samples", samples), _keys("origin", {*map(_origin, files)} - {""})]
+    known_origins = {*map(named_origin, files), *origins} - {""}
+    parts = [_keys("file", digests), _keys("samples", samples), _keys("origin", known_origins)]
     parts += [_keys(f"name {store}", set(names)) for store, names in names_by_store.items()]
     return SeenClips(run=run, stores=sorted(names_by_store), keys=np.sort(np.concatenate(parts)))
 
@@ -261,7 +261,8 @@ def seen_in_training(data: RunData, refit_splits: Sequence[str]) -> SeenClips:
 
     has_media = bool(data.inputs.features.modalities)
     digests = read_digests(Store(clips.reader.files.data))
-    files = seen_files({uri: digests.get(uri, NO_DIGEST) for uri in clips.index.uris if has_media or uri in digests})
+    by_file = {uri: digests.get(uri, NO_DIGEST) for uri in clips.index.uris if has_media or uri in digests}
+    files = seen_files(by_file, origins=stored_origins(clips) if by_file else ())
     parts = [files.keys]
 
     reads_media = has_media and data.inputs.not_in_videos != data.inputs.modalities
@@ -280,28 +281,6 @@ def seen_in_training(data: RunData, refit_splits: Sequence[str]) -> SeenClips:
         else:
             parts.append(_keys("held out", heldout.index.clip_ids))
     return SeenClips(stores=files.stores, tensors=tensors, keys=np.sort(np.concatenate(parts)))
-
-
-def _file_name(uri: str) -> str:
-    """Return the last part of a path, which is the same below any root."""
-    return posixpath.basename(uri.rstrip("/"))
-
-
-def _origin(uri: str) -> str:
-    """Return the YouTube id and the start in the name of a file; empty if it has none.
-
-    >>> _origin("val/-_3456789ab_000030_000040.mp4"), _origin("Y-_3456789ab_30000.wav"), _origin("clip_000001.mp4")
-    ('-_3456789ab 30.0', '-_3456789ab 30.0', '')
-    """
-    if not (match := YOUTUBE_CLIP.fullmatch(_file_name(uri))):
-        return ""
-    video, digits = match.groups()
-    if len(digits) <= 3 and WORDS.fullmatch(video):
-        return ""
-    start = float(digits)
-    # Some copies count milliseconds. The official names count seconds, with leading zeros.
-    is_in_ms = start % 1000 == 0 and not digits.startswith("0")
-    return f"{video} {start / 1000 if is_in_ms else start}"
 
 
 def _keys(kind: str, values: Iterable[str] | Iterable[bytes]) -> Int64[np.ndarray, " values"]:

@@ -4,11 +4,14 @@ import numpy as np
 import pytest
 
 import gblend as gb
+from gblend.jobs.cli import main
 from gblend.pipelines.media.digests import Digest
 from gblend.runs.identity import seen_clips
 from gblend.runs.identity.leaks import file_leaks
+from gblend.runs.identity.youtube_origins import segment_origins
 from gblend.schemas.run import SEEN_FILE
 from tests.support.fitted_runs import HERE
+from tests.support.media import steady, write_media
 from tests.support.recorded_steps import TINY
 from tests.support.shards import gradient_clip, write_dataset
 
@@ -75,3 +78,53 @@ def test_the_note_stays_with_the_scores_on_the_same_and_on_another_dataset(tmp_p
     assert "2 of the 4 val clips may come from training files" in caplog.text
     run.evaluate(other, split="val", views=1, compute=HERE)
     assert "3 of the 5 val clips may come from training files" in caplog.text
+
+
+@pytest.mark.parametrize(
+    ("name", "start_s", "is_noted"),
+    [
+        ("val/aB-3456789c.mkv", 30.0, True),
+        ("YaB-3456789c.wav", 30.0, True),
+        ("aB-3456789c_000030_000040.mp4", None, True),
+        ("cD-3456789e.mp4", 50.0, True),
+        ("aB-3456789c.mp4", 40.0, False),
+        ("aB-3456789c.mp4", None, False),
+        ("clip_000001.mp4", 30.0, False),
+        ("Interview01.mp4", 30.0, False),
+    ],
+)
+def test_a_segment_of_a_whole_video_has_its_start_in_the_manifest(name, start_s, is_noted):
+    trained = {"aB-3456789c.mp4": 30.0, "clip_000001.mp4": 30.0, "Interview01.mp4": 30.0}
+    trained["cD-3456789e_000050.mp4"] = None
+    digests = {uri: Digest.parse(f"{at}f") for at, uri in enumerate(trained)}
+    seen = seen_clips.seen_files(digests, origins=segment_origins(trained, trained.values()))
+    origins = segment_origins([name], [start_s])
+    scored = seen_clips.ScoredClips(clip_ids=[name], uris=[name], digests={name: Digest.parse("9f")}, origins=origins)
+    matches = seen.match(scored)
+    assert matches.same_origin.tolist() == [is_noted]
+    assert not matches.same.any()
+
+
+@pytest.mark.release
+@pytest.mark.in_process
+def test_segments_of_another_download_get_the_note_as_files_and_as_a_dataset(tmp_path, monkeypatch, caplog):
+    def download(name, starts_s, *, split):
+        rows = ["path,start,end,label,split"]
+        for at, start_s in enumerate(starts_s):
+            file = f"aB-345678x{at}.mkv"
+            write_media(tmp_path / name / file, pts_s=steady(2.0, fps=5.0), title=f"{name} {at}")
+            rows.append(f"{file},{start_s},{start_s + 1},{'ab'[at % 2]},{split}")
+        (tmp_path / f"{name}.csv").write_text("\n".join(rows))
+        assert main(f"manifest csv --annotations {name}.csv --videos {name} --out {name}.parquet".split()) == 0
+        flags = "--modalities rgb --rgb.short-side-px 32"
+        assert main(f"preprocess --manifest {name}.parquet --videos {name} --out {name}-data {flags}".split()) == 0
+
+    monkeypatch.chdir(tmp_path)
+    download("first", [1] * 8, split="train")
+    download("second", [1, 0, 1, 1], split="test")
+    config = gb.recipes.small_cpu().with_settings(TINY | {"epochs": 1, "blend.refit_epochs": 0, "modalities": ()})
+    with gb.fit("first-data", config, method="uni:rgb", out="run", compute=HERE) as run:
+        run.evaluate("second-data", views=1, compute=HERE)
+        assert "3 of the 4 test clips may come from training files" in caplog.text
+        run.evaluate("second.csv", videos="second", views=1, out="files.json")
+        assert "3 of the 4 clips may come from training files" in caplog.text
