@@ -46,6 +46,11 @@ nav:
       - Pre-trained encoders: encoders.md
   - Train and compare:
       - Training: training.md
+      - Models: models.md
+      - Data loading: data-loading.md
+      - Monitoring a run: monitoring.md
+      - Resuming a run: resuming.md
+      - Evaluation: evaluation.md
       - Fine-tuning a run: fine-tuning.md
       - Augmentation: augmentation.md
       - Methods: method.md
@@ -53,6 +58,7 @@ nav:
       - Using a model: serving.md
       - Hyperparameter search: tuning.md
       - Reports: reports.md
+      - Parallel training: parallel.md
       - GPUs: gpus.md
       - Clusters: clusters.md
       - Storage: storage.md
