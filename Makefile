@@ -41,9 +41,9 @@ demo: install
 	$(VENV)/bin/gblend demo --out demo-out
 
 demo-ray: install
-	$(VENV)/bin/gblend demo --ray --out demo-out
+	$(VENV)/bin/gblend demo --keypad --out demo-out
 
-# Composed videos on which joint training hurts (docs/guides/keypad.md).
+# More methods and seeds, without Ray, on videos on which joint training hurts (docs/guides/keypad.md).
 KEYPAD := demo-out/keypad
 SEEDS := 0 1 2
 

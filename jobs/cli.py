@@ -92,7 +92,7 @@ JOBS = {
     "predict": "classify media files, or detect events in them",
     "report": "write a report about runs, also while they train",
     "export": "write datasets and models for other tools",
-    "demo": "try everything on clips of Atari games",
+    "demo": "try everything on videos that need no download",
 }
 """Job name to a line of help. A job is imported only when it runs."""
 

@@ -1,26 +1,29 @@
-r"""Run every step on recordings of Atari games: play, make a manifest and a dataset, train, compare, report.
+r"""Run every step on videos that need no download: make a manifest and a dataset, train, compare, report.
 
-gblend demo --out demo-out
-gblend demo --ray --out demo-out    # as jobs on a Ray cluster
+gblend demo --out demo-out             # on recordings of Atari games
+gblend demo --ray --out demo-out       # as jobs on a Ray cluster
+gblend demo --keypad --out demo-out    # as such jobs, on generated videos on which joint training hurts
 """
 
+import logging
 import os
 import shlex
 import sys
 import time
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterator, Mapping, Sequence
 from contextlib import ExitStack, contextmanager
 from dataclasses import asdict
 from pathlib import Path
 
 from gblend.config import ComputeConfig
 from gblend.demo.atari import GAMES, ClipPlan, generate, plan_clips
+from gblend.demo.ray_jobs import SUBMIT, WORKERS, arguments, submission_text
 from gblend.jobs.cli import main, prints_log, refuse_unused
 from gblend.jobs.compare import compare
 from gblend.jobs.manifest import manifest
 from gblend.jobs.preprocess import preprocess
 from gblend.jobs.shell import gblend_here
-from gblend.jobs.terminal import Result, echo
+from gblend.jobs.terminal import Result, echo, terminal_columns
 from gblend.pipelines.sources.build import SpanFlags
 from gblend.process.logs import EPOCHS, muted
 from gblend.process.machine_limits import count_cores
@@ -28,6 +31,7 @@ from gblend.process.progress import progress
 from gblend.recipes import demo as recipe
 from gblend.schemas.features import FlowSpec, RgbSpec
 from gblend.schemas.run import REPORT_FILE
+from gblend.storage.documents import write_json
 from gblend.storage.outputs import claim_output
 
 CLIPS_PER_CLASS = {"train": 32, "val": 6, "test": 24}
@@ -54,6 +58,7 @@ def demo(
     seed: int = 0,
     workers: int | None = None,
     ray: bool = False,
+    keypad: bool = False,
 ) -> Result:
     """Make an audio-visual dataset from Atari games, compare methods on it and write a report.
 
@@ -66,10 +71,15 @@ def demo(
         workers: Number of training processes of each run. Default: one, with several runs at the same time.
         ray: Instead, start a Ray cluster on this machine and submit four jobs to it: preprocess, tune, train on two
             workers, and predict. The results go to OUT/ray.
+        keypad: Instead, generate videos of digits on which adding audio hurts, start such a cluster, and submit four
+            jobs to it: preprocess, compare on two workers, tune, and predict. The results go to OUT/ray-keypad.
     """
+    if keypad:
+        refuse_unused(demo, "with --keypad", seeds=seeds, workers=workers)
+        return keypad_on_ray(Path(out, "ray-keypad").resolve(), seed=seed)
     if ray:
         refuse_unused(demo, "with --ray", seeds=seeds, workers=workers)
-        return demo_on_ray(Path(out, "ray").resolve(), seed=seed)
+        return atari_on_ray(Path(out, "ray").resolve(), seed=seed)
     root = Path(out).resolve()
     plans = plan_clips(GAMES, clips_per_class=CLIPS_PER_CLASS, seed=seed)
     echo(f"four steps, with two seeds 6 to 15 minutes on two cores: {', '.join(STEPS)}; the last takes most of it")
@@ -101,34 +111,71 @@ def demo(
     return report
 
 
-def demo_on_ray(root: Path, *, seed: int) -> Result:
+def keypad_on_ray(root: Path, *, seed: int) -> Result:
+    """Generate the keypad videos, and submit the jobs that show joint training hurt, and its remedy."""
+    # Not at the top, because they import OpenCV and PyTorch, which `--help` must not wait for.
+    from gblend.api.manifest import Manifest
+    from gblend.demo import keypad, keypad_jobs
+    from gblend.results.text_format import wrapped
+
+    steps = 2 + len(keypad_jobs.JOBS)
+    with claim_output(str(root)):
+        title = f"generating {sum(keypad.CLIPS.values()):,} videos: a digit in the frames, and its beep in noisy audio"
+        with stage(1, title, steps=steps):
+            keypad.write_videos(root / "videos", seed=seed, replaces=False)
+            with muted("gblend.api.manifest", below=logging.WARNING):
+                Manifest.from_dataset("folder", videos=root / "videos", out=root / "clips.parquet")
+            write_json(str(root / keypad_jobs.SETTINGS_FILE), keypad_jobs.SETTINGS)
+            echo(f"$ OUT={shlex.quote(str(root))}")
+        submit_jobs(keypad_jobs.JOBS, root, steps=steps, is_brief=True)
+        summary = keypad_jobs.read_summary(root)
+    paths = {name: f"{root}/{name}" for name in ("comparison", "search")}
+    paths["predictions"] = f"{root}/predictions.parquet"
+    echo(f"\n{wrapped(str(summary), terminal_columns())}\n")
+    echo("Each job has its whole log in its directory. For the trials of the search, open this file in a browser:")
+    return Result(path=f"{paths['search']}/{REPORT_FILE}", data={**asdict(summary), **paths})
+
+
+def atari_on_ray(root: Path, *, seed: int) -> Result:
     """Record one game, and submit the jobs that lead from its clips to predictions."""
     # Not at the top, because they import PyTorch, which `--help` must not wait for.
-    from gblend.demo import ray_jobs
-    from gblend.demo.ray_head import SUBMIT, start_head
+    from gblend.demo import atari_jobs
     from gblend.inference.parquet.directory import read_parts
 
-    plans, commands = ray_jobs.plan_game(root / "videos", seed=seed), ray_jobs.job_commands(root)
-    steps = 3 + len(commands)
-    with claim_output(str(root)), ExitStack() as cluster:
+    plans = atari_jobs.plan_game(root / "videos", seed=seed)
+    steps = 3 + len(atari_jobs.JOBS)
+    with claim_output(str(root)):
         record_clips(plans, root, steps=steps)
-        with stage(3, "starting a Ray cluster on this machine", steps=steps):
-            # On a single core, the workers take turns.
-            head = cluster.enter_context(start_head(num_cpus=max(ray_jobs.WORKERS, count_cores())))
-            echo(f"Ray's dashboard, until the demo ends: {head.address}")
-            echo(f"it asks for the token in this file:   {head.token_file}")
-        for number, (title, command) in enumerate(commands.items(), start=4):
-            with stage(number, title, steps=steps):
-                echo(f"$ {shlex.join([*SUBMIT, *command])}")
-                head.submit(command)
+        submit_jobs(atari_jobs.JOBS, root, steps=steps, is_brief=False)
     paths = {"run": f"{root}/run", "search": f"{root}/search", "predictions": f"{root}/predictions.parquet"}
-    score, examples = ray_jobs.score_predictions(read_parts(paths["predictions"]), plans)
+    score, examples = atari_jobs.score_predictions(read_parts(paths["predictions"]), plans)
     echo(f"the cluster has stopped\n\n{score}\n\n{examples}\n")
     command = [gblend_here(), "predict", "--run", paths["run"], str(root / "videos" / plans[-1].path)]
     echo(f"to predict without a cluster: {shlex.join(command)}")
     echo(f"the trials of the search: {paths['search']}/{REPORT_FILE}")
     echo("for the model and its loss weights over time, open this file in a browser:")
     return Result(path=f"{paths['run']}/{REPORT_FILE}", data={"score": asdict(score), **paths})
+
+
+def submit_jobs(jobs: Mapping[str, str], root: Path, *, steps: int, is_brief: bool) -> None:
+    """Start a cluster and submit the jobs to it, as the last of ``steps`` steps.
+
+    ``is_brief`` shows the commands with ``$OUT``, and of their output only progress, warnings and results.
+    """
+    from gblend.demo.ray_head import start_head  # Not at the top, so that `--help` does not wait for it.
+
+    first = steps - len(jobs)
+    with ExitStack() as cluster:
+        with stage(first, "starting a Ray cluster on this machine", steps=steps):
+            # On a single core, the workers take turns.
+            head = cluster.enter_context(start_head(num_cpus=max(WORKERS, count_cores()), is_brief=is_brief))
+            echo(f"Ray's dashboard, until the demo ends: {head.address}")
+            echo(f"it asks for the token in this file:   {head.token_file}")
+        for number, (title, command) in enumerate(jobs.items(), start=first + 1):
+            words = arguments(command, root)
+            with stage(number, title, steps=steps):
+                echo(submission_text(command) if is_brief else f"$ {shlex.join([*SUBMIT, *words])}")
+                head.submit(words)
 
 
 def record_clips(plans: Sequence[ClipPlan], root: Path, *, steps: int) -> str:

@@ -21,6 +21,7 @@ from gblend.pipelines.dataset import (
     preprocess as make_dataset,
 )
 from gblend.pipelines.manifest import write_manifest
+from gblend.process.logs import SUMMARY
 from gblend.process.progress import progress
 from gblend.storage.dataset_files import find_dataset_info
 from gblend.storage.paths import PathLike, absolute
@@ -61,13 +62,13 @@ def _manifest_file(manifest: Manifest | PathLike) -> Iterator[str]:
 def _log_summary(summary: PreprocessSummary, embedded: dict[str, EmbeddingSource]) -> None:
     """Log what the dataset has, and how to complete the modalities that were added to it before."""
     reasons = "".join(f", {count} {reason}" for reason, count in sorted(summary.reasons.items()))
-    logger.info(
+    logging.getLogger(SUMMARY).info(
         f"{summary.ok} clips in {summary.shards} shards ({summary.kept_shards} kept), {summary.failed} failed{reasons}"
     )
     info = find_dataset_info(summary.out)
     forms = {name: _form_text(spec.shape) for name, spec in info.columns.items()} if info is not None else {}
     available = [f"{count} have {name}{forms.get(name, '')}" for name, count in summary.present.items()]
-    logger.info(f"Available: {', '.join(available)}")
+    logging.getLogger(SUMMARY).info(f"Available: {', '.join(available)}")
     warnings = [*noted_clips(summarize_dataset(summary.out)), *leaked_labels(summary.out)]
     if warnings:
         logger.warning(f"Note: {'; '.join(warnings)}")

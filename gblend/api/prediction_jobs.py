@@ -22,7 +22,7 @@ from gblend.inference.parquet.directory import PredictionDirectory, reasons_text
 from gblend.inference.parquet.writer import PartWriter, write_in_order, write_parts
 from gblend.inference.prediction import Prediction
 from gblend.pipelines.decoding.clip_types import DecodeJob
-from gblend.process.logs import log_engine
+from gblend.process.logs import SUMMARY, log_engine
 from gblend.process.machine_limits import is_on_cluster
 from gblend.process.progress import progress
 from gblend.schemas.checks import require
@@ -86,7 +86,7 @@ def write_predictions(
                 failed = write_parts(
                     sources, writer, directory, step=bar.step, on_cluster=uses_ray, accelerator_type=accelerator_type
                 )
-    logger.info(f"predicted {total - failed.total():,} of {total:,} clips")
+    logging.getLogger(SUMMARY).info(f"predicted {total - failed.total():,} of {total:,} clips")
     if failed:
         logger.warning(f"{failed.total()} of {total} clips failed ({reasons_text(failed)}); the column error has why")
     return PredictionFiles(path=out, predicted=total - failed.total(), failed=dict(failed))

@@ -12,6 +12,7 @@ from gblend.api.search_result import SearchResult
 from gblend.api.search_schedules import schedule_of, write_schedules
 from gblend.config.settings import PASS_WINDOWS
 from gblend.errors import JobError
+from gblend.process.logs import SUMMARY
 from gblend.process.progress import progress
 from gblend.report.search_page import race_table, write_search_report
 from gblend.report.trial_figures import importance, why_no_importance
@@ -55,7 +56,7 @@ class Conclusion:
         if self._unfinished and not self.budget.is_over_for_trials:
             raise JobError(f"{self._unfinished} of {samples} trials have not ended; the same command continues them")
         stored = _required(read_selection(search.out, self.trials), self.trials)
-        logger.info(f"\n{trial_table(self.trials, search.recipe, winner=stored.winner)}\n")
+        logging.getLogger(SUMMARY).info(f"\n{trial_table(self.trials, search.recipe, winner=stored.winner)}\n")
         selection, last_notes = self._retrain(stored) if search.final_seeds else self._keep_models(stored)
 
         notes = [*search_notes(self.trials, samples), *choice_notes(selection.choice)]

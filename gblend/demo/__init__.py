@@ -1,7 +1,10 @@
 """The parts of `gblend demo`:
 
-atari.py           records the clips
-ray_jobs.py        the jobs of ``--ray``, and the summary of their results
-ray_head.py        the Ray head to which they are submitted
+atari.py         records clips of games
+atari_jobs.py    the jobs of ``--ray``, and the summary of their results
+keypad.py        generates videos on which joint training hurts
+keypad_jobs.py   the jobs of ``--keypad``, and the summary of their results
+ray_jobs.py      the commands of such jobs, as they are submitted and shown
+ray_head.py      the Ray head to which they are submitted
 supervisor.py    ends its processes
 """

@@ -24,8 +24,9 @@ from pathlib import Path
 from typing import Any
 
 from gblend.demo import supervisor
+from gblend.demo.ray_jobs import SUBMIT
 from gblend.errors import ClusterError, InputError, JobError
-from gblend.process.logs import RELAYED
+from gblend.process.logs import BRIEF_VARIABLE, RELAYED
 from gblend.process.termination import GRACE_S, Terminated
 from gblend.ray_internals.access import new_token_environment
 from gblend.storage.shared_memory import remove_unused_memory
@@ -40,11 +41,6 @@ from gblend.workers.session import (
 logger = logging.getLogger(__name__)
 
 HOST = "127.0.0.1"
-
-SUBMIT = ("ray", "job", "submit", "--no-wait", "--")
-"""The command prefix that submits a job.
-The address and the token are in the environment. A client that waits would add three seconds and sixteen lines to every
-job, and exit with 0 for a job that somebody has stopped."""
 
 ENDED = ("SUCCEEDED", "FAILED", "STOPPED")
 
@@ -75,6 +71,8 @@ class RayHead:
     """File with the token, which only the user can read."""
     environment: dict[str, str] = field(repr=False)
     """Environment of its clients."""
+    is_brief: bool
+    """Whether its jobs print only their progress, warnings and results."""
 
     def submit(self, command: Sequence[str]) -> None:
         """Run a command with ``ray job submit``, and log its output. Raise `JobError` unless it succeeds."""
@@ -98,6 +96,8 @@ class RayHead:
             time.sleep(POLL_S)
             job = self._request("GET", name)
             text = "" if job["status"] == "PENDING" else self._request("GET", f"{name}/logs")["logs"]
+            if self.is_brief:
+                text = _after_preamble(text, name, has_failed=job["status"] == "FAILED")
             complete = len(text) if job["status"] in ENDED else text.rfind("\n") + 1
             for line in text[shown:complete].splitlines():
                 logging.getLogger(RELAYED).info(line)
@@ -134,7 +134,7 @@ class RayHead:
 
 
 @contextmanager
-def start_head(*, num_cpus: int) -> Iterator[RayHead]:
+def start_head(*, num_cpus: int, is_brief: bool = False) -> Iterator[RayHead]:
     """Run a head during a ``with`` block. Afterwards, none of its processes and files is left."""
     warn_of_untested_ray(metadata.version("ray"))
     with ExitStack() as stack:
@@ -152,6 +152,7 @@ def start_head(*, num_cpus: int) -> Iterator[RayHead]:
             **new_token_environment(),
             # A proxy must not get the token.
             **dict.fromkeys(("no_proxy", "NO_PROXY", "no_grpc_proxy"), f"{HOST},localhost"),
+            **({BRIEF_VARIABLE: "1"} if is_brief else {}),
             "PATH": _path_with_scripts(),
             "PYTHONUNBUFFERED": "1",
             "TMPDIR": scratch.path,
@@ -179,7 +180,7 @@ def start_head(*, num_cpus: int) -> Iterator[RayHead]:
         if process.stdout.readline().strip() != b"0":
             raise ClusterError(f"cannot start a Ray head: {_last_line(log.read_text(errors='replace'))}")
         require_token_check(address)
-        yield RayHead(address=address, token_file=token_file, environment=environment)
+        yield RayHead(address=address, token_file=token_file, environment=environment, is_brief=is_brief)
 
 
 def require_token_check(address: str) -> None:
@@ -211,6 +212,20 @@ def _path_with_scripts() -> str:
         if shutil.which(name, path=path) is None:
             raise InputError(f"the command {name} is neither beside {sys.executable} nor on PATH; add its directory")
     return path
+
+
+def _after_preamble(log: str, name: str, *, has_failed: bool) -> str:
+    r"""Return what a job itself has printed. Ray's own lines come first, and end with one that has the job's id.
+
+    Without that line, the job has not started, and the log matters only if it tells why.
+
+    >>> _after_preamble("setting up\nentrypoint of job_1: echo done\ndone\n", "job_1", has_failed=False)
+    'done\n'
+    >>> [_after_preamble("setting up\n", "job_1", has_failed=has_failed) for has_failed in (False, True)]
+    ['', 'setting up\n']
+    """
+    _, found, rest = log.partition(name)
+    return log if has_failed and not found else rest.partition("\n")[2]
 
 
 def _last_line(text: str | None) -> str:

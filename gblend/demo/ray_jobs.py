@@ -1,83 +1,39 @@
-"""The jobs of ``gblend demo --ray``: their clips, their commands, and a summary of their results."""
+"""The commands of a demo's jobs, as they are submitted and as they are shown.
 
+A demo has them by their titles, each as a line of the shell in which ``$OUT`` stands for its directory.
+"""
+
+import re
 import shlex
-from collections.abc import Sequence
 from pathlib import Path
 
-import numpy as np
-import pyarrow as pa
-
-from gblend.demo.atari import ACTIONS, ClipPlan, plan_clips
-from gblend.errors import InputError
-from gblend.results.model_score import ModelScore, bootstrap_variance, interval
-from gblend.results.text_format import aligned, decimal
-from gblend.scoring.head_metrics import ACCURACY
-
-GAME = "enduro"
-"""A few hundred clips are enough for one game. In this one, frames and audio both tell the action."""
-
-CLIPS_PER_CLASS = {"train": 32, "val": 6, "test": 16}
-
 WORKERS = 2
+"""Workers of a job on Ray Train."""
 
-JOBS = {
-    "preprocess on Ray Data: frames, optical flow and log-mel": (
-        "gblend preprocess --manifest {out}/clips.parquet --videos {out}/videos --out {out}/data "
-        "--rgb.fps 10 --rgb.fixed-size-px 48 48 --flow.preset fast --flow.bound-px 16 --flow.codec raw"
-    ),
-    "search schedules of online Gradient-Blending on Ray Tune": (
-        "gblend tune demo --data {out}/data --out {out}/search "
-        "--space schedules --num-samples 3 --epochs 6 --blend.probe-epochs 1 --final-seeds 1"
-    ),
-    f"train the best schedule on {WORKERS} workers of Ray Train": (
-        "gblend train demo --data {out}/data --out {out}/run --schedule {out}/search/best.json --workers {workers}"
-    ),
-    "predict the test clips on Ray Data": (
-        "gblend predict --run {out}/run {out}/videos/test --out {out}/predictions.parquet --clips 1"
-    ),
-}
-"""Commands by their titles."""
+SUBMIT = ("ray", "job", "submit", "--no-wait", "--")
+"""The command prefix that submits a job.
+The address and the token are in the environment. A client that waits would add three seconds and sixteen lines to every
+job, and exit with 0 for a job that somebody has stopped."""
+
+COLUMNS = 118
+"""Width after which a command continues on another line."""
 
 
-def job_commands(out: Path) -> dict[str, list[str]]:
-    """Return `JOBS` for an absolute directory, as lists of arguments."""
-    return {
-        title: [word.format(out=out, workers=WORKERS) for word in shlex.split(line)] for title, line in JOBS.items()
-    }
+def arguments(command: str, out: Path) -> list[str]:
+    """Return the words of a command for an absolute directory.
+
+    >>> arguments('gblend inspect "$OUT/data"', Path("/my demo"))
+    ['gblend', 'inspect', '/my demo/data']
+    """
+    return [word.replace("$OUT", str(out)) for word in shlex.split(command)]
 
 
-def plan_game(videos: Path, *, seed: int) -> tuple[ClipPlan, ...]:
-    """List the clips to record into a directory. It must have no others, because a search cannot change its data."""
-    plans = plan_clips([GAME], clips_per_class=CLIPS_PER_CLASS, seed=seed)
-    if others := {*videos.glob("*/*.mp4")} - {videos / plan.path for plan in plans}:
-        raise InputError(
-            f"{min(others)} is not a clip of --seed {seed}; use the seed that recorded it, or another --out"
-        )
-    return plans
-
-
-def score_predictions(predictions: pa.Table, plans: Sequence[ClipPlan]) -> tuple[ModelScore, str]:
-    """Return the accuracy of the rows that `gblend predict` has written, and a table of the first episode's rows."""
-    by_name = {Path(row["file"]).name: row for row in predictions.to_pylist()}
-    pairs = [(plan, by_name[Path(plan.path).name]) for plan in plans if plan.split == "test"]
-    is_right = np.array([row["label"] == plan.action for plan, row in pairs])
-    episodes = np.array([plan.seed for plan, _ in pairs])
-    accuracy, clips, groups = float(is_right.mean()), len(pairs), len(set(episodes))
-    variance = bootstrap_variance(lambda rows: float(is_right[rows].mean()), episodes)
-    low, high = interval(accuracy, variance, clips=clips, groups=groups)
-    score = ModelScore(
-        task="",
-        metric=ACCURACY,
-        value=accuracy,
-        low=low,
-        high=high,
-        clips=clips,
-        groups=groups,
-        source="test",
-        guessing=1 / len(ACTIONS),
-    )
-    examples = [
-        [plan.path, plan.action, row["error"] or f"{row['label']} {decimal(row['probability'], 2)}"]
-        for plan, row in pairs[: len(ACTIONS)]
-    ]
-    return score, aligned(["clip", "action", "prediction"], examples)
+def submission_text(command: str) -> str:
+    """Return the line that submits a command, broken before flags so that it can be pasted into a shell."""
+    lines = [f"$ {shlex.join(SUBMIT)}"]
+    for part in re.split(" (?=--)", command):
+        if len(f"{lines[-1]} {part}") > COLUMNS:
+            lines[-1] += " \\"
+            lines.append("   ")
+        lines[-1] += f" {part}"
+    return "\n".join(lines)

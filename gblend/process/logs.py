@@ -16,6 +16,9 @@ PROGRESS = "gblend.progress"
 EPOCHS = "gblend.progress.epochs"
 """Name of the logger for the scores after each epoch. They count as progress."""
 
+SUMMARY = "gblend.summary"
+"""Name of the logger for the lines that sum up what a job has made."""
+
 RELAYED = "gblend.relayed"
 """Name of the logger for the output of another job, which has its times already."""
 
@@ -25,6 +28,10 @@ RESULT = "gblend.result"
 RUN_NOTES = "gblend.notes"
 """Name of the logger for caveats about the scores of a run.
 The run's result and report have the same notes."""
+
+BRIEF_VARIABLE = "GBLEND_BRIEF_LOG"
+"""Environment variable by which the demo lets its jobs print only `PROGRESS`, `SUMMARY`, warnings and results.
+The other lines go to the job's log file alone."""
 
 
 @contextmanager

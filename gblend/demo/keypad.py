@@ -1,0 +1,89 @@
+"""Generates videos on which joint training hurts.
+
+The frames show a digit. The audio has the beep of its key among three others, in a noise that is easy to memorize.
+"""
+
+import io
+from collections.abc import Iterator
+from pathlib import Path
+
+import av
+import cv2
+import numpy as np
+
+from gblend.errors import InputError
+from gblend.storage.files import write_bytes
+
+CLIPS = {"train": 500, "val": 200, "test": 300}
+SIDE_PX = 64
+FRAMES = 5
+FRAME_RATE_HZ = 10
+SAMPLE_RATE_HZ = 16_000
+TIME_S = np.arange(FRAMES * SAMPLE_RATE_HZ // FRAME_RATE_HZ) / SAMPLE_RATE_HZ
+
+
+def make_frames(digit: int, rng: np.random.Generator) -> Iterator[np.ndarray]:
+    """Yield the RGB frames of a rotated digit that drifts over a random background."""
+    glyph = np.zeros((SIDE_PX, SIDE_PX), np.uint8)
+    cv2.putText(glyph, str(digit), (17, 48), cv2.FONT_HERSHEY_SIMPLEX, 1.5, 255, int(rng.integers(2, 5)), cv2.LINE_AA)
+    pose = cv2.getRotationMatrix2D((SIDE_PX / 2, SIDE_PX / 2), rng.uniform(-35, 35), rng.uniform(0.9, 1.4))
+    pose[:, 2] += rng.uniform(-7, 7, 2)
+    step_px = rng.uniform(-1, 1, 2)
+    background = cv2.resize(rng.uniform(0, 120, (8, 8, 3)), (SIDE_PX, SIDE_PX))
+    color = rng.uniform(170, 255, 3)
+    for _ in range(FRAMES):
+        opacity = cv2.warpAffine(glyph, pose, (SIDE_PX, SIDE_PX))[..., None] / 255
+        yield (background + opacity * (color - background)).astype(np.uint8)
+        pose[:, 2] += step_px
+
+
+def make_audio(digit: int, rng: np.random.Generator) -> np.ndarray:
+    """Return (1, samples): the beeps of the digit and of three random keys, in noise with a random spectrum."""
+    beeps = np.zeros_like(TIME_S)
+    for key in [digit, *rng.integers(10, size=3)]:
+        pitch_hz = 400 * 1.35**key
+        envelope = np.exp(-(((TIME_S - rng.uniform(0.05, 0.45)) / rng.uniform(0.02, 0.1)) ** 2))
+        beeps += rng.uniform(0.3, 1) * envelope * np.sin(2 * np.pi * pitch_hz * TIME_S)
+    spectrum = np.fft.rfft(rng.normal(size=len(TIME_S)))
+    gains = np.exp(np.interp(np.linspace(0, 1, len(spectrum)) ** 0.5, np.linspace(0, 1, 16), rng.normal(size=16)))
+    return (0.15 * beeps + 0.01 * np.fft.irfft(spectrum * gains)).astype(np.float32)[None]
+
+
+def make_video(digit: int, rng: np.random.Generator) -> bytes:
+    """Return a QuickTime file with half a second of Motion JPEG and PCM."""
+    file = io.BytesIO()
+    with av.open(file, "w", format="mov") as container:
+        video = container.add_stream("mjpeg", FRAME_RATE_HZ, width=SIDE_PX, height=SIDE_PX, pix_fmt="yuvj420p")
+        audio = container.add_stream("pcm_s16le", SAMPLE_RATE_HZ, layout="mono")
+        for frame in make_frames(digit, rng):
+            container.mux(video.encode(av.VideoFrame.from_ndarray(frame)))
+        samples = av.AudioFrame.from_ndarray(make_audio(digit, rng), format="flt", layout="mono")
+        samples.sample_rate = SAMPLE_RATE_HZ
+        container.mux([*audio.encode(samples), *audio.encode(), *video.encode()])
+    return file.getvalue()
+
+
+def make_videos(seed: int) -> Iterator[tuple[str, bytes]]:
+    """Yield the path ``SPLIT/DIGIT/NAME.mov`` and the content of each video of a draw."""
+    if seed < 0:
+        raise InputError(f"--seed must be at least 0, got {seed}")
+    for split, rng in zip(CLIPS, np.random.default_rng(seed).spawn(len(CLIPS)), strict=True):
+        for number in range(CLIPS[split]):
+            digit = number % 10
+            yield f"{split}/{digit}/{split}{number}.mov", make_video(digit, rng)
+
+
+def write_videos(folder: Path, *, seed: int, replaces: bool) -> None:
+    """Write the videos of a draw. Files with the right content stay untouched, so that their dataset stays valid.
+
+    A file with other content is replaced if ``replaces`` is true, and is otherwise an error.
+    """
+    for name, content in make_videos(seed):
+        path = folder / name
+        if path.exists() and path.read_bytes() == content:
+            continue
+        if path.exists() and not replaces:
+            raise InputError(
+                f"{path} is not a video of --seed {seed}; use the seed that generated it, or another --out"
+            )
+        write_bytes(str(path), content)

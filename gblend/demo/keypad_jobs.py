@@ -1,0 +1,133 @@
+"""The jobs of ``gblend demo --keypad``: their settings, their commands, and a summary of their results."""
+
+from dataclasses import dataclass
+from pathlib import Path
+
+from gblend.api.comparison import load_comparison
+from gblend.demo.ray_jobs import WORKERS
+from gblend.methods import label_of_row
+from gblend.results.text_format import aligned, decimal
+from gblend.search.final_comparison import UNSEARCHED, WINNER
+from gblend.search.point_text import with_point
+from gblend.search.race import RECIPE_TRIAL
+from gblend.search.stored_models import read_final
+from gblend.search.trial_files import load_trials
+from gblend.search.winner import read_selection
+
+SETTINGS_FILE = "settings.json"
+
+SETTINGS = {
+    "base_recipe": "small-cpu",
+    # As in Table 2 of the paper: frames and audio, and a plain MLP as the fused head, which alone predicts.
+    "modalities": ["rgb", "logmel"],
+    "model": {"fused_projection": 0},
+    "predict_by": "fused",
+    "blend": {"refit_epochs": 0},
+    # The videos last half a second.
+    "input": {"frames": 2, "mel_frames": 32, "mel_alignment": "clip"},
+}
+
+JOBS = {
+    "preprocess on Ray Data: decode the frames, and compute optical flow and log-mel spectrograms": (
+        'gblend preprocess --manifest "$OUT/clips.parquet" --videos "$OUT/videos" --out "$OUT/data" '
+        "--rgb.fps 10 --rgb.short-side-px 36 --flow.preset fast --flow.codec raw"
+    ),
+    "compare on Ray Train: does a model of the frames (rgb) get worse if it also reads the audio?": (
+        f'gblend compare "$OUT/{SETTINGS_FILE}" --data "$OUT/data" --out "$OUT/comparison" '
+        f"--methods uni:rgb naive equal --seeds 0 --workers {WORKERS}"
+    ),
+    "tune on Ray Tune: try three schedules of Gradient-Blending, which estimates a loss weight for each head": (
+        f'gblend tune "$OUT/{SETTINGS_FILE}" --data "$OUT/data" --out "$OUT/search" '
+        "--space schedules --num-samples 3 --blend.probe-epochs 2 --no-retrain"
+    ),
+    "predict on Ray Data: classify the test videos with the model of the search's winner": (
+        'gblend predict --run "$OUT/search" "$OUT/videos/test" --out "$OUT/predictions.parquet" --clips 1'
+    ),
+}
+"""Commands by their titles."""
+
+
+@dataclass(frozen=True, kw_only=True, slots=True)
+class Accuracies:
+    """Test accuracies of the demo's models."""
+
+    frames: float
+    naive: float
+    equal: float
+    online: float
+    """That of trial 0."""
+    winner: float
+
+
+@dataclass(frozen=True, kw_only=True, slots=True)
+class Summary:
+    """What the jobs have found."""
+
+    accuracies: Accuracies
+    winner_trial: int
+    winner_method: str
+    """With the settings in which it differs from the recipe."""
+
+    def __str__(self) -> str:
+        return "\n".join([self._table(), "", self._differences(), self._winner(), CAVEAT])
+
+    def _table(self) -> str:
+        rows = {
+            "frames alone": self.accuracies.frames,
+            f"frames and audio, {label_of_row('naive')}": self.accuracies.naive,
+            f"frames and audio, {label_of_row('equal')}": self.accuracies.equal,
+            f"frames and audio, {label_of_row('online')} (trial {RECIPE_TRIAL})": self.accuracies.online,
+            f"frames and audio, the search's winner (trial {self.winner_trial})": self.accuracies.winner,
+        }
+        return aligned(["model", "test accuracy"], [[name, decimal(score)] for name, score in rows.items()])
+
+    def _differences(self) -> str:
+        scores = self.accuracies
+        return (
+            f"With audio, naive training scored {_relation(scores.naive, scores.frames)} the frames alone, "
+            f"and the winner {_relation(scores.winner, scores.naive)} naive training."
+        )
+
+    def _winner(self) -> str:
+        if self.winner_trial == RECIPE_TRIAL:
+            return "The winner is the paper's method, online Gradient-Blending."
+        return f"The winner is not the paper's method, but gblend's variant of it: {self.winner_method}."
+
+
+CAVEAT = "The videos were generated to show that audio can hurt, and the demo trains one seed; another may differ."
+
+
+def read_summary(out: Path) -> Summary:
+    """Read the scores that `JOBS` have stored in a directory."""
+    baselines = {row["method"]: row["test"] for row in load_comparison(out / "comparison").table.to_pylist()}
+    search = str(out / "search")
+    selection = read_selection(search, load_trials(search))
+    final = read_final(search, selection)
+    assert selection is not None, "the search has succeeded"
+    assert final is not None, "and has scored its models"
+    table = final.tables[0]
+    found = {row.method: table.score(row) for row in table.rows}
+    winner = selection.winner
+    return Summary(
+        accuracies=Accuracies(
+            frames=baselines["uni:rgb"],
+            naive=baselines["naive"],
+            equal=baselines["equal"],
+            online=found[WINNER if selection.keeps_recipe else UNSEARCHED],
+            winner=found[WINNER],
+        ),
+        winner_trial=winner.number,
+        winner_method=with_point(winner.trial_config, winner.point),
+    )
+
+
+def _relation(score: float, other: float) -> str:
+    """Compare two scores as the table shows them.
+
+    >>> _relation(0.87, 0.96), _relation(0.9467, 0.8733), _relation(0.9, 0.9)
+    ('0.090 below', '0.074 above', 'the same as')
+    """
+    difference = round(score, 3) - round(other, 3)
+    if difference == 0:
+        return "the same as"
+    return f"{decimal(abs(difference))} {'above' if difference > 0 else 'below'}"
