@@ -47,6 +47,7 @@ from gblend.jobs.terminal import (
     show,
     using_output_options,
 )
+from gblend.process.brief_log import is_brief
 from gblend.process.collector import collect_rarely
 from gblend.process.invocation import invoked_as
 from gblend.process.termination import STATUS, Terminated, stop_on_sigterm
@@ -195,7 +196,7 @@ def _main(given: list[str], *, is_process: bool) -> int:
     if (
         name not in WITHOUT_PYTORCH
         and "torch" not in sys.modules
-        and not (output_options.quiet or {*HELP, HELP_ALL} & _flags(rest))
+        and not (output_options.quiet or is_brief() or {*HELP, HELP_ALL} & _flags(rest))
     ):
         echo_stderr(f"{name}: loading PyTorch", with_time=True)
     # So that settings can name your own modules in the current folder, as with `python -m gblend`.

@@ -7,10 +7,12 @@ ray job submit --working-dir . -- \
 import sys
 
 import gblend
+from gblend.api.comparison import result_of
 from gblend.config import ComputeConfig, TrainConfig
 from gblend.jobs.cli import Flat, Unchanged, main, prints_log
 from gblend.jobs.shell import gblend_here
 from gblend.jobs.terminal import Result, echo, terminal_columns
+from gblend.process.brief_log import is_brief
 from gblend.process.invocation import invoked_as
 from gblend.recipes import ChangedRecipe
 
@@ -73,7 +75,9 @@ def compare(
         )
     if isinstance(comparison, gblend.TrainingEstimate):
         return Result(text=str(comparison), data=comparison.to_json())
-    echo(f"\n{comparison.to_text(columns=terminal_columns(), program=gblend_here(), brief=True)}")
+    # The demo goes on with its next job, so it shows no commands to continue with.
+    shown = result_of(comparison) if is_brief() else comparison
+    echo(f"\n{shown.to_text(columns=terminal_columns(), program=gblend_here(), brief=True)}")
     best = comparison.recommended
     return Result(
         path=f"{comparison.path}/report.html",

@@ -24,7 +24,8 @@ from types import MappingProxyType
 from typing import Any, TextIO
 
 from gblend.aliases import old_names
-from gblend.process.logs import BRIEF_VARIABLE, PROGRESS, RELAYED, RESULT, SUMMARY, handle_log
+from gblend.process.brief_log import BriefFilter, is_brief
+from gblend.process.logs import PROGRESS, RELAYED, RESULT, handle_log
 from gblend.storage.job_log import add_to_log, keeping_log
 
 __getattr__ = old_names(__name__)
@@ -116,12 +117,12 @@ def print_log(*, to_stderr: bool = False) -> AbstractContextManager[None]:
 
     ``to_stderr`` is for jobs whose standard output other programs read.
     """
-    is_brief = BRIEF_VARIABLE in os.environ
+    shown = BriefFilter() if is_brief() else logging.Filter()
 
     def emit(record: logging.LogRecord) -> None:
         if record.name == RESULT:
             return
-        if is_brief and record.levelno < logging.WARNING and record.name not in (PROGRESS, SUMMARY):
+        if not shown.filter(record):
             add_to_log(record.getMessage())
             return
         is_aside = to_stderr or record.levelno >= logging.WARNING or record.name.startswith(PROGRESS)

@@ -26,7 +26,8 @@ from typing import Any
 from gblend.demo import supervisor
 from gblend.demo.ray_jobs import SUBMIT
 from gblend.errors import ClusterError, InputError, JobError
-from gblend.process.logs import BRIEF_VARIABLE, RELAYED
+from gblend.process.brief_log import BRIEF_VARIABLE
+from gblend.process.logs import RELAYED
 from gblend.process.termination import GRACE_S, Terminated
 from gblend.ray_internals.access import new_token_environment
 from gblend.storage.shared_memory import remove_unused_memory

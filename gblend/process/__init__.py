@@ -1,6 +1,6 @@
 """Utilities for the running process itself, apart from its work.
 
-logs.py              the logger of gblend
+logs.py              the logger of gblend; brief_log.py selects the lines that the demo shows
 progress.py          bars and lines of progress; durations.py measures speed and time left
 invocation.py        the command that has called the library
 termination.py       SIGTERM

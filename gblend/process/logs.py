@@ -16,6 +16,12 @@ PROGRESS = "gblend.progress"
 EPOCHS = "gblend.progress.epochs"
 """Name of the logger for the scores after each epoch. They count as progress."""
 
+COUNTS = "gblend.progress.counts"
+"""Name of the logger for the lines that replace a progress bar."""
+
+ENGINE = "gblend.progress.engine"
+"""Name of the logger for the engine that runs a job."""
+
 SUMMARY = "gblend.summary"
 """Name of the logger for the lines that sum up what a job has made."""
 
@@ -28,10 +34,6 @@ RESULT = "gblend.result"
 RUN_NOTES = "gblend.notes"
 """Name of the logger for caveats about the scores of a run.
 The run's result and report have the same notes."""
-
-BRIEF_VARIABLE = "GBLEND_BRIEF_LOG"
-"""Environment variable by which the demo lets its jobs print only `PROGRESS`, `SUMMARY`, warnings and results.
-The other lines go to the job's log file alone."""
 
 
 @contextmanager
@@ -53,7 +55,7 @@ def log_engine(job: str, engine: str) -> None:
 
     The line counts as progress, because programs read the output of some jobs.
     """
-    logging.getLogger(PROGRESS).info(f"engine of {job}: {engine}")
+    logging.getLogger(ENGINE).info(f"engine of {job}: {engine}")
 
 
 class CallbackHandler(logging.Handler):

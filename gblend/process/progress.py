@@ -14,7 +14,7 @@ from dataclasses import dataclass
 from typing import Any
 
 from gblend.process.durations import PROGRESS_INTERVAL_S, Rate, Step, Timer, in_words, periodic_log
-from gblend.process.logs import LOGGER, PROGRESS
+from gblend.process.logs import COUNTS, LOGGER
 
 
 @dataclass(kw_only=True)
@@ -62,7 +62,7 @@ def progress(
         with _bar(title, unit, total, Rate(skips_start=skips_start)) as step:
             yield Progress(step=step, live=True, total=total)
     else:
-        step = periodic_log(title, unit, say=logging.getLogger(PROGRESS).info, skips_start=skips_start)
+        step = periodic_log(title, unit, say=logging.getLogger(COUNTS).info, skips_start=skips_start)
         yield Progress(step=step, live=False, total=total)
 
 

@@ -1,5 +1,6 @@
 """`gblend demo` at a small size, and what it says around its steps."""
 
+import json
 import re
 import shlex
 from dataclasses import dataclass, replace
@@ -8,7 +9,7 @@ from pathlib import Path
 import pytest
 
 import gblend.jobs.demo
-from gblend.demo.ray_jobs import job_commands
+from gblend.demo import keypad_jobs
 from gblend.jobs.cli import main, run
 from gblend.jobs.demo import next_steps
 from gblend.jobs.terminal import Result
@@ -79,10 +80,11 @@ def test_what_it_says_to_run_next_can_be_copied_from_a_folder_with_a_space_in_it
     assert shlex.split(inspect.split(":", 1)[1])[2] == "my demo/data"
 
 
+@pytest.mark.parametrize("demo", ["--ray", "--keypad"])
 @pytest.mark.parametrize("flag", ["--seeds", "--workers"])
-def test_flags_of_the_comparison_are_refused_on_ray(flag, tmp_path, capsys):
-    assert main(["demo", "--ray", "--out", str(tmp_path), flag, "3"]) == 1
-    assert f"{flag} changes nothing with --ray" in capsys.readouterr().err
+def test_flags_of_the_comparison_are_refused_on_ray(demo, flag, tmp_path, capsys):
+    assert main(["demo", demo, "--out", str(tmp_path), flag, "3"]) == 1
+    assert f"{flag} changes nothing with {demo}" in capsys.readouterr().err
 
 
 def test_clips_of_another_seed_are_refused_on_ray_before_anything_is_recorded(tmp_path, capsys):
@@ -94,7 +96,19 @@ def test_clips_of_another_seed_are_refused_on_ray_before_anything_is_recorded(tm
     assert [*tmp_path.rglob("*.*")] == [clip]
 
 
-def test_the_tutorial_has_the_commands_of_the_demo():
-    blocks = re.findall(r"```sh\n(.*?)```", (ROOT / "docs/tutorial.md").read_text(), flags=re.DOTALL)
-    shown = commands_in("\n".join(blocks))
-    assert all(command[1:] in shown for command in job_commands(Path("$OUT")).values())
+def test_keypad_videos_of_another_seed_are_refused_and_stay(tmp_path, capsys):
+    video = tmp_path / "ray-keypad/videos/train/0/train0.mov"
+    video.parent.mkdir(parents=True)
+    video.write_bytes(b"of another seed")
+    assert main(["demo", "--keypad", "--out", str(tmp_path), "--seed", "1"]) == 1
+    assert "is not a video of --seed 1" in capsys.readouterr().err
+    assert [*tmp_path.rglob("*.mov")] == [video]
+    assert video.read_bytes() == b"of another seed"
+
+
+def test_the_tutorial_has_the_commands_and_the_settings_of_the_demo():
+    tutorial = (ROOT / "docs/tutorial.md").read_text()
+    shown = commands_in("\n".join(re.findall(r"```sh\n(.*?)```", tutorial, flags=re.DOTALL)))
+    assert all(shlex.split(command)[1:] in shown for command in keypad_jobs.JOBS.values())
+    (settings,) = re.findall(r"```json\n(.*?)```", tutorial, flags=re.DOTALL)
+    assert json.loads(settings) == keypad_jobs.SETTINGS

@@ -1,10 +1,11 @@
-"""`gblend demo --ray` with fewer clips and a smaller search: interrupted in its last job, and then continued."""
+"""The demos on Ray, with fewer and easier clips."""
 
 import ipaddress
 import json
 import os
 import re
 import select
+import shlex
 import signal
 import socket
 import subprocess
@@ -17,11 +18,12 @@ from pathlib import Path
 
 import numpy as np
 import psutil
+import pyarrow.parquet as pq
 import pytest
 
 import gblend as gb
 from gblend.demo.atari import ACTIONS, AUDIO_HZ, CLIP_S, FPS, Recording, plan_clips, write_clip
-from gblend.demo.ray_jobs import GAME
+from gblend.demo.atari_jobs import GAME
 from gblend.runs.finished_runs import read_run
 
 CLIPS_PER_CLASS = {"train": 6, "val": 1, "test": 2}
@@ -31,14 +33,36 @@ SMALL_SEARCH = (
     "--input.mel-frames 8 --model.visual-layers 1 --model.audio-layers 1 --batch-size 8 --optim.learning-rate 0.01"
 )
 
-SMALL_DEMO = f"""
+SMALL_ATARI = f"""
+from gblend.demo import atari_jobs
+
+atari_jobs.CLIPS_PER_CLASS = {CLIPS_PER_CLASS}
+atari_jobs.JOBS[[*atari_jobs.JOBS][1]] += " {SMALL_SEARCH}"
+"""
+
+# Nothing can be learned from so few digits. So each class has a color and a pitch of its own.
+SMALL_KEYPAD = """
+import numpy as np
+from gblend.demo import keypad
+
+def make_frames(digit, rng):
+    color = np.array([digit % 3, digit // 3 % 3, digit // 9 * 2]) * 110
+    return (color + rng.integers(30, size=(keypad.FRAMES, keypad.SIDE_PX, keypad.SIDE_PX, 3))).astype(np.uint8)
+
+def make_audio(digit, rng):
+    beep = 0.3 * np.sin(2 * np.pi * 400 * 1.35**digit * keypad.TIME_S)
+    return rng.normal(beep, 0.01).astype(np.float32)[None]
+
+keypad.CLIPS = {"train": 100, "val": 30, "test": 30}
+keypad.make_frames = make_frames
+keypad.make_audio = make_audio
+"""
+
+MAIN = """
 import signal, sys
-from gblend.demo import ray_jobs
 from gblend.jobs.cli import main
 
 signal.signal(signal.SIGINT, signal.default_int_handler)  # Tests that run in the background would ignore Ctrl-C.
-ray_jobs.CLIPS_PER_CLASS = {CLIPS_PER_CLASS}
-ray_jobs.JOBS[[*ray_jobs.JOBS][1]] += " {SMALL_SEARCH}"
 sys.exit(main())
 """
 
@@ -54,12 +78,12 @@ def write_easy_clips(videos: Path) -> None:
 
 
 @contextmanager
-def started_demo(out: Path, other_server: socket.socket, *flags: str) -> Iterator[subprocess.Popen[str]]:
+def started_demo(setup: str, out: Path, other_server: socket.socket, *flags: str) -> Iterator[subprocess.Popen[str]]:
     """The demo of a user who has a proxy and another cluster, both at this socket."""
     address = f"http://127.0.0.1:{other_server.getsockname()[1]}"
     environment = {name: value for name, value in os.environ.items() if not name.lower().endswith("_proxy")}
     environment |= dict.fromkeys(("http_proxy", "https_proxy", "RAY_ADDRESS"), address)
-    line = [sys.executable, "-c", SMALL_DEMO, "demo", "--ray", "--out", str(out), *flags]
+    line = [sys.executable, "-c", setup + MAIN, "demo", "--out", str(out), *flags]
     pipes = {"stdout": subprocess.PIPE, "stderr": subprocess.STDOUT, "text": True}
     with subprocess.Popen(line, env=environment, cwd=out.parent, start_new_session=True, **pipes) as demo:
         try:
@@ -95,21 +119,27 @@ def listening_hosts(processes: list[psutil.Process]) -> Iterator[str]:
             yield from (each.laddr.ip for each in process.net_connections() if each.status == "LISTEN")
 
 
+def shown_commands(logged: str) -> list[list[str]]:
+    """The words that a shell makes of the printed commands."""
+    (assignment,) = re.findall(r"^\$ (OUT=.*)", logged, flags=re.MULTILINE)
+    lines = re.findall(r"^\$ ray job submit --no-wait -- ((?:.*\\\n)*.*)", logged, flags=re.MULTILINE)
+    scripts = [f"{assignment}; printf '%s\\n' {line}" for line in lines]
+    return [subprocess.check_output(["sh", "-c", script], text=True).splitlines() for script in scripts]
+
+
 @pytest.mark.slow
 @pytest.mark.timeout(1500)
 def test_four_submitted_jobs_train_a_model_and_ctrl_c_leaves_no_process(tmp_path):
-    pytest.importorskip("ale_py", reason="the games need gblend[demo]")
     out = tmp_path / "my demo"
-    write_easy_clips(out / "ray/videos")
     with socket.create_server(("127.0.0.1", 0)) as other_server:
-        with started_demo(out, other_server) as demo:
-            logged = read_until(demo, "engine of predict")
+        with started_demo(SMALL_KEYPAD, out, other_server, "--keypad") as demo:
+            first = read_until(demo, "engine of predict")
             demo.send_signal(signal.SIGSTOP)  # So it cannot end before Ctrl-C, however slow this test is.
-            address, token_file = re.search(r"dashboard.*: (\S+)\n.*: +(\S+)", logged).groups()
+            address, token_file = re.search(r"dashboard.*: (\S+)\n.*: +(\S+)", first).groups()
             commands, statuses = zip(*submitted_jobs(address, Path(token_file).read_text().strip()), strict=True)
-            assert [command.split()[1] for command in commands] == ["preprocess", "tune", "train", "predict"]
+            assert [command.split()[1] for command in commands] == ["preprocess", "compare", "tune", "predict"]
             assert statuses[:3] == ("SUCCEEDED",) * 3
-            assert [*commands] == re.findall(r"^\$ ray job submit .*?-- (.*)", logged, flags=re.MULTILINE)
+            assert [*map(shlex.split, commands)] == shown_commands(first)
             with pytest.raises(urllib.error.HTTPError, match="403"):
                 submitted_jobs(address, "another-token")
             hosts = listening_hosts(processes_in(tmp_path))
@@ -120,19 +150,51 @@ def test_four_submitted_jobs_train_a_model_and_ctrl_c_leaves_no_process(tmp_path
             assert demo.wait() == 130
         assert psutil.wait_procs(processes_in(tmp_path), timeout=60)[1] == []
         assert not Path(token_file).parent.exists()
-        for engine in ("preprocess: Ray Data", "tune: Ray Tune", "train: Ray Train with 2", "predict: Ray Data"):
-            assert f"engine of {engine}" in logged
-        assert "The search found nothing better than the recipe's own schedule" in logged
-        assert "Grad strides" not in logged
+        for engine in ("preprocess: Ray Data", "train: Ray Train with 2", "tune: Ray Tune", "predict: Ray Data"):
+            assert f"engine of {engine}" in first
 
-        with started_demo(out, other_server, "--json") as demo:
-            logged = demo.stdout.read()
-            assert demo.wait() == 0, logged
+        with started_demo(SMALL_KEYPAD, out, other_server, "--keypad", "--json") as demo:
+            second = demo.stdout.read()
+            assert demo.wait() == 0, second
         assert psutil.wait_procs(processes_in(tmp_path), timeout=60)[1] == []
         assert select.select([other_server], [], [], 0)[0] == []
-    assert {*re.findall(r"engine of (\w+)", logged)} == {"predict"}  # The other jobs have nothing left to do.
-    assert "constructor arguments" not in logged
-    assert "streaming_executor" not in logged
+    assert {*re.findall(r"engine of (\w+)", second)} == {"predict"}  # The other jobs have nothing left to do.
+
+    whole = first + second.partition("engine of predict")[2].partition("\n")[2]
+    assert len(whole.splitlines()) <= 90, whole
+    for noise in ("Grad strides", "constructor arguments", "streaming_executor", "WARNING", "holdout accuracy"):
+        assert noise not in whole
+    result = json.loads(second.splitlines()[-1])
+    assert "holdout accuracy" in Path(result["search"], "job.log").read_text()
+    assert Path(result["result"]).is_file()
+
+    scores = result["accuracies"]
+    assert min(scores.values()) >= 0.5
+    runs = {run.method: run for run in gb.load_comparison(result["comparison"]).runs}
+    assert {read_run(run.path).result.workers for run in runs.values()} == {2}
+    assert [scores["frames"], scores["naive"]] == [runs["uni:rgb"].scores["test"], runs["naive"].scores["test"]]
+    assert min(head.value for head in read_run(runs["equal"].path).result.scores["test"].values()) >= 0.5
+    predictions = pq.read_table(result["predictions"]).to_pylist()
+    right = [row["label"] == Path(row["file"]).parent.name for row in predictions]
+    assert (len(right), np.mean(right)) == (30, pytest.approx(scores["winner"]))
+
+
+@pytest.mark.release
+@pytest.mark.timeout(1500)
+def test_the_jobs_on_atari_clips_train_the_schedule_of_their_search(tmp_path):
+    pytest.importorskip("ale_py", reason="the games need gblend[demo]")
+    out = tmp_path / "my demo"
+    write_easy_clips(out / "ray/videos")
+    with (
+        socket.create_server(("127.0.0.1", 0)) as other_server,
+        started_demo(SMALL_ATARI, out, other_server, "--ray", "--json") as demo,
+    ):
+        logged = demo.stdout.read()
+        assert demo.wait() == 0, logged
+    for engine in ("preprocess: Ray Data", "tune: Ray Tune", "train: Ray Train with 2", "predict: Ray Data"):
+        assert f"engine of {engine}" in logged
+    assert "The search found nothing better than the recipe's own schedule" in logged
+    assert "holdout accuracy" in logged
     result = json.loads(logged.splitlines()[-1])
     score, run = result["score"], read_run(result["run"])
     assert score["value"] >= 2 * score["guessing"]
