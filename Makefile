@@ -54,7 +54,7 @@ demo-keypad: install
 		--modalities rgb logmel --rgb.fps 10 --rgb.short-side-px 36
 	$(VENV)/bin/gblend compare small-cpu --data $(KEYPAD)/data --out $(KEYPAD)/comparison \
 		--input.frames 2 --input.mel-frames 32 --input.mel-alignment clip --blend.refit-epochs 0 \
-		--model.fused-projection 0 --methods uni:rgb uni:logmel naive equal gblend-online probe-free --seeds $(SEEDS)
+		--model.fused-projection 0 --methods uni:rgb uni:logmel naive equal online probe-free --seeds $(SEEDS)
 
 # The type checker uses one core for a minute, so the tests begin beside it.
 test: venv

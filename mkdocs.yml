@@ -26,9 +26,9 @@ extra:
 nav:
   - Start: index.md
   - Concepts: concepts.md
+  - Tutorial on Ray: tutorial.md
   - Quickstart: quickstart.md
   - Improving a model: improving.md
-  - Tutorial on Ray: tutorial.md
   - Architecture: architecture.md
   - Guides:
       - The paper's effect: guides/keypad.md

@@ -38,9 +38,8 @@ def test_the_summary_names_a_winner_that_is_not_the_method_of_the_paper():
 
 def test_the_summary_follows_scores_that_do_not_show_the_effect():
     scores = Accuracies(frames=0.8, naive=0.9, equal=0.85, online=0.87, winner=0.87)
-    differences, winner, caveat = str(Summary(accuracies=scores, winner_trial=0, winner_method="online")).splitlines()[
-        -3:
-    ]
+    summary = Summary(accuracies=scores, winner_trial=0, winner_method="online")
+    differences, winner, caveat = str(summary).splitlines()[-3:]
     assert "naive training scored 0.100 above the frames alone, and the winner 0.030 below naive" in differences
     assert winner.startswith("The winner is the paper's method")
     assert "generated" in caveat
