@@ -38,7 +38,7 @@ COMMON_FLAGS = {
     "train": {
         **_DATA,
         "--out DIR": "run directory",
-        "--method NAME": "default: equal; or naive, gblend-offline, gblend-online and others",
+        "--method NAME": "default: equal; or naive, offline, online and others",
         "--patience N": "stop after N epochs without a better score on val",
         "--schedule FILE": "best.json of `gblend tune`",
         "--log NAME...": "trackers: tensorboard, mlflow or wandb",
@@ -48,7 +48,7 @@ COMMON_FLAGS = {
     "compare": {
         **_DATA,
         "--out DIR": "comparison directory",
-        "--methods NAME...": "such as naive equal gblend-offline gblend-online",
+        "--methods NAME...": "such as naive equal offline online",
         "--seeds N...": "a run for each method and seed",
         "--folds N|COLUMN": "cross-validation, which tests on all clips",
         **_DRY_RUN,

@@ -5,14 +5,19 @@ from pathlib import Path
 
 from gblend.api.comparison import load_comparison
 from gblend.demo.ray_jobs import WORKERS
+from gblend.errors import JobError
 from gblend.methods import label_of_row
 from gblend.results.text_format import aligned, decimal
 from gblend.search.final_comparison import UNSEARCHED, WINNER
 from gblend.search.point_text import with_point
 from gblend.search.race import RECIPE_TRIAL
-from gblend.search.stored_models import read_final
+from gblend.search.stored_models import compare_models
 from gblend.search.trial_files import load_trials
+from gblend.search.trial_results import Trial
 from gblend.search.winner import read_selection
+
+SEED = 0
+"""Seed of all trainings. It is the default of `gblend tune`."""
 
 SETTINGS_FILE = "settings.json"
 
@@ -34,7 +39,7 @@ JOBS = {
     ),
     "compare on Ray Train: does a model of the frames (rgb) get worse if it also reads the audio?": (
         f'gblend compare "$OUT/{SETTINGS_FILE}" --data "$OUT/data" --out "$OUT/comparison" '
-        f"--methods uni:rgb naive equal --seeds 0 --workers {WORKERS}"
+        f"--methods uni:rgb naive equal --seeds {SEED} --workers {WORKERS}"
     ),
     "tune on Ray Tune: try three schedules of Gradient-Blending, which estimates a loss weight for each head": (
         f'gblend tune "$OUT/{SETTINGS_FILE}" --data "$OUT/data" --out "$OUT/search" '
@@ -45,6 +50,15 @@ JOBS = {
     ),
 }
 """Commands by their titles."""
+
+
+@dataclass(frozen=True, kw_only=True, slots=True)
+class SearchScores:
+    """The winner of a search, and the test scores of its model and of that of trial 0."""
+
+    winner: Trial
+    winner_score: float
+    recipe_score: float
 
 
 @dataclass(frozen=True, kw_only=True, slots=True)
@@ -90,7 +104,7 @@ class Summary:
 
     def _winner(self) -> str:
         if self.winner_trial == RECIPE_TRIAL:
-            return "The winner is the paper's method, online Gradient-Blending."
+            return "The winner is the paper's method, online Gradient-Blending, with gblend's rules against noise."
         return f"The winner is not the paper's method, but gblend's variant of it: {self.winner_method}."
 
 
@@ -98,26 +112,36 @@ CAVEAT = "The videos were generated to show that audio can hurt, and the demo tr
 
 
 def read_summary(out: Path) -> Summary:
-    """Read the scores that `JOBS` have stored in a directory."""
-    baselines = {row["method"]: row["test"] for row in load_comparison(out / "comparison").table.to_pylist()}
-    search = str(out / "search")
-    selection = read_selection(search, load_trials(search))
-    final = read_final(search, selection)
-    assert selection is not None, "the search has succeeded"
-    assert final is not None, "and has scored its models"
-    table = final.tables[0]
-    found = {row.method: table.score(row) for row in table.rows}
-    winner = selection.winner
+    """Read the scores that `JOBS` have stored in a directory, and none of the seeds that a user has added there."""
+    runs = load_comparison(out / "comparison").runs
+    baselines = {run.method: run.scores["test"] for run in runs if run.seed == SEED}
+    found = read_search(str(out / "search"))
     return Summary(
         accuracies=Accuracies(
             frames=baselines["uni:rgb"],
             naive=baselines["naive"],
             equal=baselines["equal"],
-            online=found[WINNER if selection.keeps_recipe else UNSEARCHED],
-            winner=found[WINNER],
+            online=found.recipe_score,
+            winner=found.winner_score,
         ),
-        winner_trial=winner.number,
-        winner_method=with_point(winner.trial_config, winner.point),
+        winner_trial=found.winner.number,
+        winner_method=with_point(found.winner.trial_config, found.winner.point),
+    )
+
+
+def read_search(search: str) -> SearchScores:
+    """Read the test scores of the trials' own models, also if a race has followed."""
+    selection = read_selection(search, load_trials(search))
+    if selection is None or selection.baseline is None:
+        raise JobError(f"trial {RECIPE_TRIAL} has failed ({search}/job.log has why); run the demo again to retry it")
+    if (models := compare_models(search, selection)) is None:
+        raise JobError(f"{search} has a winner that the demo has not scored; delete it, and run the demo again")
+    table = models.tables[0]
+    scores = {row.method: table.score(row) for row in table.rows}
+    return SearchScores(
+        winner=selection.winner,
+        winner_score=scores[WINNER],
+        recipe_score=scores[WINNER if selection.keeps_recipe else UNSEARCHED],
     )
 
 

@@ -124,7 +124,7 @@ def remedy_answer(table: ComparisonTable, *, after: str) -> str:
     """
     remedy = max(_remedies(table), key=_precedence, default=None)
     if remedy is None:
-        return "No remedy was compared, such as `equal` or `gblend-online`." if table.control(NAIVE) else ""
+        return "No remedy was compared, such as `equal` or `online`." if table.control(NAIVE) else ""
     clear = []
     unclear = []
     next_step = ""

@@ -66,7 +66,7 @@ def read_final(out: str, selection: Selection | None) -> FinalResult | None:
     """Return the final comparison of a search, or else the scores of its stored models. None if it has neither."""
     if selection is None:
         return None
-    return compare_rows(final_runs(out, selection.winner)) or _compare_models(out, selection)
+    return compare_rows(final_runs(out, selection.winner)) or compare_models(out, selection)
 
 
 def _rows(selection: Selection) -> dict[str, Trial]:
@@ -80,7 +80,8 @@ def _scores_path(out: str, trial: Trial) -> str:
     return f"{out}/{SCORES_DIRECTORY}/{trial.number:04d}.json"
 
 
-def _compare_models(out: str, selection: Selection) -> FinalResult | None:
+def compare_models(out: str, selection: Selection) -> FinalResult | None:
+    """Return the scores that `score_models` has stored. None if it has not scored the winner."""
     trials = {row: trial for row, trial in _rows(selection).items() if exists(_scores_path(out, trial))}
     if WINNER not in trials:
         return None

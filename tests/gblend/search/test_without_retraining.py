@@ -13,6 +13,8 @@ import pytest
 
 import gblend as gb
 from gblend.api import tuning
+from gblend.demo.keypad_jobs import read_search
+from gblend.errors import JobError
 from gblend.jobs.cli import main
 from gblend.search.trial_config import schedule_notes
 from gblend.search.winner import read_about
@@ -97,7 +99,9 @@ def test_the_search_counts_as_finished_wherever_it_is_used(first, tmp_path):
 
 def test_without_the_flag_the_race_follows_and_the_flag_does_not_undo_it(tune, tmp_path, lines):
     trials = trained_runs(tmp_path / "out")
+    shown_by_demo = read_search(f"{tmp_path}/out")
     raced = tune(final_seeds=[1])
+    assert read_search(raced.path) == shown_by_demo
     about = read_about(raced.path)
     trained = trained_runs(raced.path)
     assert trials.items() < trained.items()
@@ -131,6 +135,8 @@ def test_without_a_finished_first_trial_the_best_one_wins_and_is_scored_alone(tu
     assert [path.name for path in Path(result, "scores").glob("*.json")] == ["0002.json"]
     assert any(state in note and "only the winner is scored" in note for note in result.notes)
     assert bool(schedule_notes(result.path, CONFIG)) == (state == "unfinished")
+    with pytest.raises(JobError, match="trial 0 has failed"):
+        read_search(result.path)
 
 
 def test_a_custom_space_takes_its_best_trial_and_scores_only_that(tune, tmp_path):
