@@ -97,6 +97,8 @@ markdown_extensions:
   - pymdownx.highlight
   - pymdownx.superfences
 
+extra_css: [extra.css]
+
 hooks: [docs/flags_page.py]
 
 plugins:
