@@ -3,11 +3,11 @@
 from dataclasses import dataclass
 from pathlib import Path
 
-from gblend.api.comparison import load_comparison
 from gblend.demo.ray_jobs import WORKERS
 from gblend.errors import JobError
 from gblend.methods import label_of_row
 from gblend.results.text_format import aligned, decimal
+from gblend.runs.finished_runs import read_runs
 from gblend.search.final_comparison import UNSEARCHED, WINNER
 from gblend.search.point_text import with_point
 from gblend.search.race import RECIPE_TRIAL
@@ -113,8 +113,8 @@ CAVEAT = "The videos were generated to show that audio can hurt, and the demo tr
 
 def read_summary(out: Path) -> Summary:
     """Read the scores that `JOBS` have stored in a directory, and none of the seeds that a user has added there."""
-    runs = load_comparison(out / "comparison").runs
-    baselines = {run.method: run.scores["test"] for run in runs if run.seed == SEED}
+    results = [run.result for run in read_runs(str(out / "comparison")) if run.result.seed == SEED]
+    baselines = {result.method: score.value for result in results if (score := result.primary_score("test"))}
     found = read_search(str(out / "search"))
     return Summary(
         accuracies=Accuracies(
