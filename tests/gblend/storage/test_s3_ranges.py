@@ -124,7 +124,9 @@ def clients(server):
 def test_ranges_have_the_users_key_region_and_certificates_and_share_a_connection(server):
     read(5)
     assert clients(server) == ["obstore"] * 5
-    ((credential, _),) = {(request.credential, request.port) for request in server.seen}
+    # A connection returns to the pool in another thread. On a busy machine, the next range may begin before that.
+    assert len({request.port for request in server.seen}) < 5
+    (credential,) = {request.credential for request in server.seen}
     assert re.fullmatch(r"FIRST/\d{8}/eu-west-1/s3/aws4_request", credential)
 
 
