@@ -8,6 +8,7 @@ import pytest
 
 import gblend as gb
 from gblend.api.settings.resolve import resolve_settings
+from gblend.demo import keypad_jobs
 from gblend.jobs.cli import main
 from gblend.ogr import LossPair, blend_weights
 from gblend.recipes import small_cpu
@@ -36,6 +37,7 @@ PAGES = (
     "parallel",
     "gpus",
     "tuning",
+    "tutorial",
     "results",
     "guides/large-datasets",
 )
@@ -79,8 +81,11 @@ def test_the_method_page_has_every_equation_algorithm_table_and_figure_of_the_pa
 
 
 @pytest.mark.parametrize("page", [ROOT / "README.md", *(DOCS / f"{name}.md" for name in PAGES)], ids=lambda p: p.stem)
-def test_every_command_on_a_page_is_one_the_program_takes_on_the_data_it_makes_before(page, monkeypatch, capsys):
-    blocks = re.findall(r"```sh\n(.*?)```", page.read_text(), flags=re.DOTALL)
+def test_every_command_on_a_page_is_one_the_program_takes_on_the_data_it_makes_before(
+    page, monkeypatch, capsys, tmp_path
+):
+    (tmp_path / keypad_jobs.SETTINGS_FILE).write_text(json.dumps(keypad_jobs.SETTINGS))  # As the tutorial's $OUT has.
+    blocks = re.findall(r"```sh\n(.*?)```", page.read_text().replace("$OUT", str(tmp_path)), flags=re.DOTALL)
     taken = assert_taken(commands_in("\n".join(blocks)), monkeypatch, capsys)
     read = require_fitting_data(taken)
     assert read > 0 or not any("rgb" in each for each in taken)

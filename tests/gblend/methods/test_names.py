@@ -19,6 +19,7 @@ OTHER_MEANINGS = {
     "gblend/embedding/sentence_model.py": {"linear"},  # A layer.
     "gblend/search/sampling.py": {"linear"},  # A scale.
     "jobs/demo.py": {*BUILT_IN, "uni:rgb", "uni:flow", "uni:logmel"},  # It names its methods, as a user would.
+    "gblend/demo/keypad_jobs.py": {"uni:rgb", "naive", "equal", "online"},  # Likewise.
 }
 
 
