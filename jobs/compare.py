@@ -7,7 +7,6 @@ ray job submit --working-dir . -- \
 import sys
 
 import gblend
-from gblend.api.comparison import result_of
 from gblend.config import ComputeConfig, TrainConfig
 from gblend.jobs.cli import Flat, Unchanged, main, prints_log
 from gblend.jobs.shell import gblend_here
@@ -75,6 +74,8 @@ def compare(
         )
     if isinstance(comparison, gblend.TrainingEstimate):
         return Result(text=str(comparison), data=comparison.to_json())
+    from gblend.api.comparison import result_of  # Not at the top, so that `--help` does not wait for PyTorch.
+
     # The demo goes on with its next job, so it shows no commands to continue with.
     shown = result_of(comparison) if is_brief() else comparison
     echo(f"\n{shown.to_text(columns=terminal_columns(), program=gblend_here(), brief=True)}")
