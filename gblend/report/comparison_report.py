@@ -15,6 +15,7 @@ from gblend.report.model_report import ModelReport
 from gblend.report.run_mistakes import load_mistakes
 from gblend.report.run_report import write_report
 from gblend.report.sample_clips import load_predictions, load_samples, predicting_run
+from gblend.results.class_coverage import class_coverage_notes
 from gblend.results.comparison import ComparisonResult
 from gblend.runs.finished_runs import FinishedRun
 from gblend.runs.identity.dataset_location import find_dataset
@@ -44,7 +45,11 @@ def report_on(
     takes the commands of the recommended run. ``checksum`` is for `gblend.report.freshness`.
     """
     runs = comparison.runs
-    samples, predictions, summary, notes = (), None, None, [*notes, *comparison.notes, *_difference_notes(runs)]
+    samples = ()
+    predictions = None
+    summary = None
+    coverage = [note for note in class_coverage_notes(runs, shows_all_metrics=True) if note not in comparison.notes]
+    notes = [*notes, *comparison.notes, *coverage, *_difference_notes(runs)]
     path = data
     try:
         path = data or data_of(runs)

@@ -12,19 +12,23 @@ from gblend.runs.finished_runs import FinishedRun, load_predictions
 from gblend.runs.trained_network import stored_inputs
 from gblend.schemas import Task
 from gblend.schemas.heads import heads_by_task
-from gblend.scoring.unscored_classes import MEANS_OVER_CLASSES, unscored_class_notes
+from gblend.scoring.unscored_classes import MEANS_OVER_CLASSES, shown_mean, unscored_class_notes
 
 
-def class_coverage_notes(runs: Sequence[FinishedRun]) -> list[str]:
-    """Return a note for each split and task of which some classes have no scored clip, in any fold."""
+def class_coverage_notes(runs: Sequence[FinishedRun], *, shows_all_metrics: bool = False) -> list[str]:
+    """Return a note for each split and task of which some classes have no scored clip, in any fold.
+
+    Accuracy needs none, unless the caller ``shows_all_metrics`` beside it.
+    """
     if not runs:
         return []
     first = runs[0]
     metrics = {
-        (split, key): score.metric
+        (split, key): metric
         for split in first.result.scores
         for key in heads_by_task(first.result.heads)
-        if (score := first.result.primary_score(split, key)) and score.metric in MEANS_OVER_CLASSES
+        if (score := first.result.primary_score(split, key))
+        and (metric := shown_mean(score.metric) if shows_all_metrics else score.metric) in MEANS_OVER_CLASSES
     }
     if not (metrics and first.directory) or (inputs := stored_inputs(first.directory)) is None:
         return []

@@ -49,7 +49,7 @@ from gblend.scoring.combine_heads import MaskedLogProbs
 from gblend.scoring.compared_by import chosen_metric
 from gblend.scoring.head_outputs import HeadOutputs, average_views, join_outputs, split_refit
 from gblend.scoring.predictors import choice_of, score_heads, score_predictors
-from gblend.scoring.unscored_classes import unscored_class_notes
+from gblend.scoring.unscored_classes import shown_mean, unscored_class_notes
 from gblend.storage.dataset_files import read_dataset_info
 from gblend.storage.shard_files import ShardFiles
 from gblend.training.mixed_precision import Precision
@@ -134,7 +134,7 @@ def open_evaluation(
     notes += tuple(repeated_window_notes([finished]))
     for key, task in inputs.by_key.items():
         has_clip = np.array(count_classes(opened.clips.labels[key], len(task.classes))) > 0
-        metric = "mAP" if task.kind == "multi" else chosen_metric(finished.config)
+        metric = "mAP" if task.kind == "multi" else shown_mean(chosen_metric(finished.config))
         notes += tuple(unscored_class_notes(task, has_clip, metric=metric, split=split))
     notes += tuple(wrong_color_notes(data, info, inputs.modalities))
     notes += unknown_class_notes(tasks_by_key(info.tasks), inputs.by_key)

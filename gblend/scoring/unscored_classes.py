@@ -5,9 +5,14 @@ from jaxtyping import Bool
 
 from gblend.errors import shorten
 from gblend.schemas import Task
-from gblend.scoring.head_metrics import BALANCED_ACCURACY, F1, metric_text
+from gblend.scoring.head_metrics import ACCURACY, BALANCED_ACCURACY, F1, metric_text
 
 MEANS_OVER_CLASSES = ("mAP", BALANCED_ACCURACY, F1)
+
+
+def shown_mean(metric: str) -> str:
+    """Return the mean over classes that a table of all metrics shows for a task that is compared by ``metric``."""
+    return BALANCED_ACCURACY if metric == ACCURACY else metric
 
 
 def unscored_class_notes(task: Task, has_clip: Bool[np.ndarray, " classes"], *, metric: str, split: str) -> list[str]:

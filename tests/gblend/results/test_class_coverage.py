@@ -4,6 +4,7 @@ import numpy as np
 import pytest
 
 import gblend as gb
+from gblend.jobs.cli import main
 from gblend.results.comparison import compare_runs
 from gblend.runs.finished_runs import read_run
 from gblend.search.final_comparison import PAPER_SCHEDULE, WINNER
@@ -29,14 +30,18 @@ def test_every_score_counts_the_classes_that_it_covers(tmp_path, caplog, is_mult
     data = write_features(tmp_path, {"a": vectors}, {"label": labels}, SPLITS)
     run = gb.fit(data, CONFIG.with_settings({"measure_by": measure_by}), out=tmp_path / "run")
 
+    shown = metric or "balanced accuracy"
+
     def coverage(notes):
         return [note for note in notes if "covers only" in note]
 
-    note = f"The {metric} of label covers only 2 of its 4 classes, because no test clip has the others: c2, c3."
+    note = f"The {shown} of label covers only 2 of its 4 classes, because no test clip has the others: c2, c3."
     expected = [note] if metric else []
     assert coverage(caplog.messages) == expected
     assert coverage(compare_rows({WINNER: [run.path], PAPER_SCHEDULE: [run.path]}).facts) == expected
-    for split, notes in (("test", expected), ("val", [])):
+    assert main(["report", run.path, "--out", str(tmp_path / "report.html")]) == 0
+    assert (tmp_path / "report.html").read_text().count(note) == 1
+    for split, notes in (("test", [note]), ("val", [])):
         caplog.clear()
         run.evaluate(split=split, views=1, compute=gb.ComputeConfig(in_process=True))
         assert coverage(caplog.messages) == notes
