@@ -16,7 +16,6 @@ import numpy as np
 import pyarrow as pa
 
 from gblend.pipelines.annotations.columns import pc, to_mask
-from gblend.pipelines.annotations.table_files import MEDIA_INSIDE
 from gblend.pipelines.media.names import IMAGE_EXTENSIONS
 from gblend.pipelines.settings import TENSOR_EXTENSIONS
 
@@ -80,6 +79,8 @@ ARCHIVE_EXTENSIONS = (".zip", ".tar", ".gz", ".tgz", ".bz2", ".xz", ".zst", ".ra
 UNPACK_FRAMES = ", each into a folder of its own if it holds the frames of one video"
 
 FLOW_IS_COMPUTED = "gblend reads no precomputed flow, and computes its own from videos or frames"
+
+MEDIA_INSIDE = "media inside a table are not read: write the bytes of each clip to a file with its name"
 
 OTHER_FILES = {
     "images of other formats": (

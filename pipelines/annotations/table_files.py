@@ -17,6 +17,7 @@ import pyarrow.parquet as pq
 from gblend.errors import InputError, shorten
 from gblend.pipelines.annotations.column_names import Columns, is_column_name, is_path_name
 from gblend.pipelines.annotations.columns import is_list, pc
+from gblend.pipelines.annotations.files import IMAGES_AND_GIF, MEDIA_EXTENSIONS, MEDIA_INSIDE
 from gblend.pipelines.annotations.json_text import DECODER, parse_json, without_lone_surrogates
 from gblend.pipelines.annotations.labels import LABEL_SEPARATOR, NO_CLASS, join_labels
 from gblend.pipelines.annotations.ray_tensors import schema_with_lists, tensors_as_lists
@@ -30,10 +31,9 @@ from gblend.pipelines.annotations.text_files import (
     text_lines,
     to_columns,
 )
+from gblend.pipelines.settings import TENSOR_EXTENSIONS
 from gblend.storage.open_file import open_file
 from gblend.storage.table_parts import TablePart, table_parts, warn_of_deleted_rows
-
-MEDIA_INSIDE = "media inside a table are not read: write the bytes of each clip to a file with its name"
 
 BATCH_BYTES = 64 << 20
 """About how many bytes of a Parquet file are in memory at a time."""
@@ -271,9 +271,9 @@ def json_rows(text: Text, *, what: str, bad: list[BadRow]) -> list[tuple[int, di
 
 
 def _names_file(entry: dict[str, Any]) -> bool:
-    """Whether an object has the path of a media file. The ``name`` of a whole dataset has no extension."""
+    """Whether an object has the path of a clip. The ``name`` of a whole dataset, such as ``esc.mini``, is none."""
     paths = (value for name, value in entry.items() if isinstance(value, str) and is_path_name(plain_name(name)))
-    return any(re.search(r"\.[A-Za-z]\w{1,4}$", path) for path in paths)
+    return any(path.lower().endswith((*MEDIA_EXTENSIONS, *IMAGES_AND_GIF, *TENSOR_EXTENSIONS)) for path in paths)
 
 
 def _unwrap(rows: list[tuple[int, dict[str, Any]]], *, what: str) -> list[tuple[int, dict[str, Any]]]:

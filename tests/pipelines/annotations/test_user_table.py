@@ -323,12 +323,13 @@ CLIP = {"path": "a.mp4", "split": "train", "label": {"choices": ["dog"]}}
     ("document", "paths"),
     [
         ({"version": "1", "data": [CLIP, CLIP | {"path": "b.mp4"}]}, ["a.mp4", "b.mp4"]),
+        ({"name": "esc.mini", "data": [CLIP | {"path": "a"}, CLIP | {"path": "b"}]}, ["a", "b"]),
         ([CLIP], ["a.mp4"]),
         (CLIP, ["a.mp4"]),
         (CLIP | {"boxes": [{"x": 1, "label": "tail"}]}, ["a.mp4"]),
         ({"path": {"0": "a.mp4"}, "split": {"0": "train"}, "label": {"0": "dog"}}, None),
     ],
-    ids=["list in an object", "list", "one clip", "one clip with a list", "columns"],
+    ids=["list in an object", "folders in a named object", "list", "one clip", "one clip with a list", "columns"],
 )
 def test_indentation_never_changes_what_json_means(document, paths, indent):
     text = json.dumps(document, indent=indent)
