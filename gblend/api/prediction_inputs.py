@@ -62,7 +62,7 @@ def open_inputs(
     given = expand_patterns(given)
     is_records = isinstance(given, list) and bool(given) and all(isinstance(row, Mapping) for row in given)
     is_batch = isinstance(given, Mapping) and "path" in given and "path" not in trained.inputs.columns  # Of Ray Data.
-    reader = _TableReader(trained=trained, limits=limits)
+    reader = _TableReader(trained=trained, limits=limits, pairs_later=pairs_later)
     if isinstance(given, Manifest):
         inputs = reader.of_manifest(given.table, media.at(media.url or given.videos))
     elif isinstance(given, list) and given and all(map(_is_stored_table, given)):
@@ -163,6 +163,7 @@ class _TableReader:
 
     trained: TrainedNetwork
     limits: DecodeLimits
+    pairs_later: bool
 
     def of_files(self, paths: Sequence[str], media: MediaRoot) -> Inputs:
         if not media.url and _has_schema(paths[0]):
@@ -203,7 +204,14 @@ class _TableReader:
     ) -> list[Source]:
         encoders = [self.trained.inputs.encoders.get(name) for name in self.trained.model.modalities]
         text = next((each.column for each in encoders if each is not None and each.reads == "text"), "")
-        return sources_of_table(clips, media.absolute(), text_column=text, is_matched=is_matched, first_row=first_row)
+        return sources_of_table(
+            clips,
+            media.absolute(),
+            text_column=text,
+            is_matched=is_matched,
+            first_row=first_row,
+            pairs_later=self.pairs_later,
+        )
 
     def _of_sources(self, sources: list[Source], media: MediaRoot) -> Inputs:
         if not sources:

@@ -1,4 +1,4 @@
-"""Find the audio file of a video that the user names by its path or URL.
+"""Find the audio file of a video that the user names by its path or URL, or in a few rows of a table.
 
 The names of a pair may differ, as ``a.f137.mp4`` and ``a.f251-drc.m4a`` do, so only a listing of the folder finds it.
 In a service's folder of uploads, that takes longer than the prediction, and most videos have audio of their own.
@@ -6,6 +6,7 @@ In a service's folder of uploads, that takes longer than the prediction, and mos
 
 import logging
 import os
+from collections.abc import Callable, Mapping
 from dataclasses import dataclass
 from functools import cache, lru_cache
 
@@ -41,11 +42,26 @@ class AudioFinder:
         return audio
 
 
+class TableAudioFinder:
+    """Finds the audio files for the rows of one table. ``pair_all`` returns them by video, and is called only once."""
+
+    def __init__(self, pair_all: Callable[[], Mapping[str, AudioFile | None]]) -> None:
+        self._pair_all = cache(pair_all)
+
+    def expects_pair(self, video: str) -> bool:
+        """Return whether the files have been listed already."""
+        return self._pair_all.cache_info().currsize > 0
+
+    def find(self, video: str) -> AudioFile | None:
+        """Return the audio file of the video with this path below the root, if it has one."""
+        return self._pair_all().get(video)
+
+
 @dataclass(frozen=True, kw_only=True, slots=True)
 class AudioLookup:
     """A search for the audio file of one video, which is put off until the video proves to need one."""
 
-    finder: AudioFinder
+    finder: AudioFinder | TableAudioFinder
     video: str
 
     @property

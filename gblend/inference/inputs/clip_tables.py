@@ -13,10 +13,12 @@ from typing import Any
 import numpy as np
 import pyarrow as pa
 
+from gblend.inference.inputs.audio_beside import AudioLookup, TableAudioFinder
 from gblend.inference.inputs.sources import Source
 from gblend.pipelines.annotations.audio_files import folders_near, pair_audio, pairs_by_stem
 from gblend.pipelines.annotations.column_names import COMMON_NAMES
 from gblend.pipelines.annotations.columns import empty_to_null, pc, to_array
+from gblend.pipelines.annotations.files import VIDEO_EXTENSIONS, are_media
 from gblend.pipelines.annotations.frame_folders import explain_frames
 from gblend.pipelines.annotations.frame_rates import folders_of_table, frame_rates
 from gblend.pipelines.annotations.match_files import match_files, to_plain_paths, without_root
@@ -45,6 +47,9 @@ logger = logging.getLogger(__name__)
 
 MAX_LISTED_FOLDERS = 1000
 """For a table with more folders, the whole root is listed, which takes a store fewer requests."""
+
+MAX_CHECKED_FILES = 32
+"""Up to so many files are looked up one by one. Beside the predictions for more, a listing takes little time."""
 
 
 def find_column(schema: pa.Schema, meaning: str) -> str | None:
@@ -121,20 +126,32 @@ def clips_of_manifest(manifest: pa.Table) -> Annotations:
 
 
 def sources_of_table(
-    clips: Annotations, media: MediaRoot, *, text_column: str = "", is_matched: bool = False, first_row: int = 0
+    clips: Annotations,
+    media: MediaRoot,
+    *,
+    text_column: str = "",
+    is_matched: bool = False,
+    first_row: int = 0,
+    pairs_later: bool = False,
 ) -> list[Source]:
     """Return a source for every row. Clips without an id are numbered from ``first_row``.
 
-    Paths are below ``media``. A manifest ``is_matched``: its files and their audio have been found already.
+    Paths are below ``media``. A manifest ``is_matched``: its files and their audio have been found already. For
+    ``pairs_later``, see `find_sources`.
     """
 
     def column(name: str) -> list[Any]:
         return clips.table[name].to_pylist() if name in clips.table.column_names else [None] * clips.table.num_rows
 
+    finder = None
     if is_matched or media.is_table or OWN_PREFIX + AUDIO_REPLACES in clips.table.column_names:
         pairs = zip(column(OWN_PREFIX + AUDIO_URI), column(OWN_PREFIX + AUDIO_REPLACES), strict=True)
         audio = [uri and AudioFile(uri=uri, replaces_track=str(flag).lower() in ("true", "1")) for uri, flag in pairs]
         uris = column("name")
+    elif pairs_later and _names_few_stored_files(clips, media):
+        finder = TableAudioFinder(lambda: dict(zip(*_match_files(clips, media), strict=True)))
+        uris = column("name")
+        audio = [None] * len(uris)
     else:
         uris, audio = _match_files(clips, media)
     failures = {
@@ -152,6 +169,7 @@ def sources_of_table(
             name=f"{media.url.rstrip('/')}/{uri}",
             entry=media.entry(uri, frame_rate_hz=rate_hz),
             audio=paired,
+            lookup=AudioLookup(finder=finder, video=uri) if finder and uri.lower().endswith(VIDEO_EXTENSIONS) else None,
             clip_id=clip_id or str(at),
             start_s=start_s,
             end_s=end_s,
@@ -161,12 +179,26 @@ def sources_of_table(
     ]
     for at, failure in failures.items():
         name = uris[at] if not uris[at] or re.match(ABSOLUTE_PATH, uris[at]) else sources[at].name
-        sources[at] = replace(sources[at], name=name, entry=media.entry(""), audio=None, failure=failure)
+        sources[at] = replace(sources[at], name=name, entry=media.entry(""), audio=None, lookup=None, failure=failure)
     return sources
 
 
 def _relative(paths: Any, root: str) -> Any:
     return without_root(paths, root) if root.strip("/") else pc.utf8_ltrim(paths, "/")
+
+
+def _names_few_stored_files(clips: Annotations, media: MediaRoot) -> bool:
+    """Whether the rows name a few media files exactly as they are stored, so that no listing is needed to find them."""
+    table = clips.table
+    if OWN_PREFIX + clips.audio_column in table.column_names or table["error"].null_count < table.num_rows:
+        return False
+    names = pc.unique(table["name"])
+    if len(names) > MAX_CHECKED_FILES or not are_media(names).all() or names != to_plain_paths(names):
+        return False
+    try:
+        return all(media.entry(name).exists() for name in names.to_pylist())
+    except (OSError, ValueError):  # The listing reports an outage, and a bad name fails only its row.
+        return False
 
 
 def _match_files(clips: Annotations, media: MediaRoot) -> tuple[list[Any], list[Any]]:

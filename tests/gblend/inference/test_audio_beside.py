@@ -2,6 +2,7 @@
 
 import os
 import shutil
+from unittest.mock import Mock
 
 import fsspec
 import numpy as np
@@ -9,7 +10,7 @@ import pytest
 
 import gblend as gb
 from gblend.detection.curves import predict_curves
-from gblend.inference.inputs import audio_beside
+from gblend.inference.inputs import audio_beside, clip_tables
 from gblend.jobs.cli import main
 from tests.support.fitted_runs import HERE
 from tests.support.media import steady, tone, write_media
@@ -70,6 +71,19 @@ def test_pairs_still_pair_alone_and_together(run, folder):
     *_, expected = alone = [run.predict(file)[0] for file in files]
     for prediction in (*alone, *run.predict(files)):
         np.testing.assert_array_equal(prediction.outputs["logmel"], expected.outputs["logmel"])
+
+
+def test_rows_need_a_listing_only_for_a_video_without_audio_or_another_spelling(run, folder, monkeypatch):
+    listings = Mock(wraps=clip_tables.list_root)
+    monkeypatch.setattr(clip_tables, "list_root", listings)
+    (expected,) = run.predict([{"path": "own.mkv"}], videos=folder)
+    assert run.predict({"path": np.array(["own.mkv", "own.wav"])}, videos=folder)[1].error is None
+    assert listings.call_count == 0
+    for names in (["muted.mkv"], ["own.mkv", "a.f137.mkv", "muted.mkv"], ["./own.mkv"], ["./muted.mkv"]):
+        listings.reset_mock()
+        for prediction in run.predict([{"path": name} for name in names], videos=folder):
+            np.testing.assert_array_equal(prediction.outputs["logmel"], expected.outputs["logmel"])
+        assert listings.call_count == 1
 
 
 def test_events_need_a_listing_only_for_a_video_without_audio(run, folder, listed):
