@@ -40,6 +40,7 @@ def write_rows(path, rows):
     Path(path).write_text(format_csv([rows[0], *(row.values() for row in rows)]))
 
 
+@pytest.mark.release
 def test_a_wrong_label_is_shown_corrected_and_nothing_is_lost(capsys, caplog):
     classes, odd = ("=dark", "$light^$ é"), '<b>#1 "?%20.mkv'
     for at in range(24):

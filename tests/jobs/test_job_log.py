@@ -101,7 +101,7 @@ def test_one_of_many_runs_does_not_log_every_short_epoch(lines):
     assert [line.split()[2] for line in lines] == ["2", "4"]
 
 
-@pytest.mark.slow
+@pytest.mark.release
 def test_a_piped_run_logs_the_scores_of_its_worker_with_times_and_saves_them(tmp_path):
     labels, random = np.arange(60) % 2, np.random.default_rng(0)
     gb.Dataset.from_arrays(

@@ -39,7 +39,7 @@ def assert_advises_gpus(comparison):
             "naive",
             {"seeds": [1, 2, 4]},
             ["probe-free", f"naive({PLAIN})", f"probe-free({PLAIN})"],
-            marks=pytest.mark.report,
+            marks=[pytest.mark.report, pytest.mark.release],
         ),
         pytest.param(
             f"naive({PLAIN},{RATE})",

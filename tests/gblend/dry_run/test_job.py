@@ -49,7 +49,7 @@ def contents(directory):
     return {path: path.is_file() and path.read_bytes() for path in directory.rglob("*")}
 
 
-@pytest.mark.slow
+@pytest.mark.release
 def test_every_built_in_method_is_projected_without_a_score_or_a_file(data, tmp_path, lines):
     config = CONFIG.with_settings({"blend.fixed_weights": (0.2, 0.3, 0.5)})
     estimate = gb.compare(data, config, methods=[*BUILT_IN], out=tmp_path / "out", compute=HERE, dry_run=True)

@@ -58,7 +58,7 @@ def assert_skipping_changes_nothing(run, root, monkeypatch, *, frames):
         assert one.to_json() == other.to_json()
 
 
-@pytest.mark.parametrize("codec", ["jpeg", "h264"])
+@pytest.mark.parametrize("codec", ["jpeg", pytest.param("h264", marks=pytest.mark.release)])
 def test_a_model_of_frames_and_flow(root, tmp_path, monkeypatch, codec):
     dataset = make_dataset(root, tmp_path / "data", rgb=RgbSpec(short_side_px=64, codec=codec))
     run = gblend.fit(dataset, replace(gblend.recipes.small_cpu(), epochs=1), out=tmp_path / "run")

@@ -51,7 +51,7 @@ def test_each_is_short_and_uses_documented_names(file):
     assert not [node.attr for node in attributes if node.attr.startswith("_") and node.attr != "__init__"]
 
 
-@pytest.mark.slow
+@pytest.mark.release
 def test_each_learns_in_a_comparison_and_has_the_same_bits_after_a_kill(data, tmp_path, monkeypatch):
     monkeypatch.chdir(tmp_path)
     compute = gb.ComputeConfig(checkpoint_every=3)

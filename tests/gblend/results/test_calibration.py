@@ -10,7 +10,7 @@ TRIALS = 40 if DEEP_SEED is None else 40 * DEEP_FACTOR
 CHANCE = 1e-3
 
 
-@pytest.mark.slow
+@pytest.mark.release
 def test_differences_between_equal_methods_are_rarely_called_clear():
     rates = {name: claims(design, gain=0.0, trials=TRIALS, seed=case_seed()) for name, (design, _) in DESIGNS.items()}
     assert max(rates.values()) <= binom.isf(CHANCE, TRIALS, MAX_FALSE_CLAIMS) / TRIALS, rates

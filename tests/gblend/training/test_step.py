@@ -114,7 +114,7 @@ def audio_alone(**compute) -> tuple[list[float], list[str]]:
     return losses.tolist(), [name for name, part in branch.named_modules() if part._compiled_call_impl is not None]
 
 
-@pytest.mark.slow
+@pytest.mark.release
 def test_a_compiled_network_learns_the_same():
     torch._dynamo.utils.counters.clear()
     losses, parts = audio_alone(compile="inductor")
