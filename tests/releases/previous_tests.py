@@ -18,7 +18,7 @@ from pathlib import Path
 
 from tests.support.paths import ROOT
 
-PREVIOUS_RELEASE = "c2196c6"
+PREVIOUS_RELEASE = "62b0e23"
 
 PACKAGES = ("gblend", "jobs", "pipelines", "schemas")
 

@@ -31,6 +31,7 @@ FORMATS = {
     "a781359": 10,
     "a61dabe": 10,
     "c2196c6": 10,
+    "62b0e23": 10,
 }
 OLDEST, *BETWEEN, NEWEST = FORMATS
 CHANGED_DEFAULTS = json.loads((ROOT / "tests/changed_defaults.json").read_text())
