@@ -215,6 +215,7 @@ def test_labels_of_another_dataset_are_matched_by_the_names_of_their_classes(equ
     unknown = sum(label == 0 for label in expected.values())
     assert notes_on_classes(opened) == (
         f"Left out: {unknown} of 7 test clips, which are of classes that the model does not know (new).",
+        "The balanced accuracy of action covers only 2 of its 3 classes, because no test clip has the others: a.",
     )
     evaluate(*open_evaluation(equal, other, "test", ONE))
 
