@@ -3,11 +3,13 @@
 import csv
 import json
 import random
+import shutil
 from collections import Counter
 from collections.abc import Iterator
 from contextlib import nullcontext
 from pathlib import Path
 
+import numpy as np
 import pandas as pd
 import pyarrow as pa
 import pyarrow.parquet as pq
@@ -16,6 +18,7 @@ import torch
 from hypothesis import example, given, strategies as st
 
 import gblend as gb
+from gblend.inference.inputs import clip_tables
 from gblend.jobs.cli import main
 from gblend.schemas import RgbSpec
 from tests.support.cases import examples, seeds
@@ -33,6 +36,10 @@ REASONS = {
     "gone.mkv": "missing-file",
 }
 
+VIDEO_KINDS = ("whole", "mute", "silent", "broken")
+VIDEO_NAMES = ("a.mkv", "a_video.mkv", "b.f137.mkv", "video/c.mkv", "dog/a.mkv")
+AUDIO_NAMES = ("a.wav", "a_audio.wav", "b.f251-drc.wav", "audio/c.wav", "audio/a.wav", "cat/a.wav")
+
 
 def write_clip(path: Path, *, seed: int, seconds: float = 1.0, has_audio: bool = True) -> Path:
     color = (RED, BLUE)[seed % 2]
@@ -45,6 +52,7 @@ def root(tmp_path_factory) -> Path:
     root = tmp_path_factory.mktemp("rows")
     write_clip(root / "whole.mkv", seed=0)
     write_clip(root / "mute.mkv", seed=0, has_audio=False)
+    write_media(root / "silent.mkv", pts_s=steady(1, FPS), waveform=tone(300, seconds=1, peak=0.0))
     write_media(root / "tone.wav", waveform=tone(300, seconds=1))
     (root / "broken.mkv").write_bytes(b"\1" * 3000)
     return root
@@ -84,6 +92,36 @@ def test_a_row_has_a_prediction_or_an_error_and_counts_so(run, root, tmp_path_fa
     assert [each.to_json().get("reason") for each in predictions] == reasons
     for rows in (pd.read_parquet(out).sort_values("row"), predictions.to_pandas()):
         assert rows["label"].isna().tolist() == rows["error"].notna().tolist() == [*map(bool, reasons)]
+
+
+@pytest.mark.slow
+@examples(8)
+@given(
+    videos=st.dictionaries(st.sampled_from(VIDEO_NAMES), st.sampled_from(VIDEO_KINDS), min_size=1, max_size=4),
+    audio=st.lists(st.sampled_from(AUDIO_NAMES), min_size=1, max_size=4, unique=True),
+    named=st.lists(st.integers(0, 7), min_size=1, max_size=4),
+)
+@example(videos={"a.mkv": "whole", "b.f137.mkv": "silent"}, audio=["a.wav", "b.f251-drc.wav"], named=[0, 1, 0, 2])
+@example(videos={"video/c.mkv": "mute", "a.mkv": "broken"}, audio=["audio/c.wav", "a.wav"], named=[1, 0])
+def test_a_few_rows_get_the_predictions_that_a_listing_gives(run, root, tmp_path_factory, videos, audio, named):
+    folder = tmp_path_factory.mktemp("uploads")
+    names = [*videos, *audio]
+    for name in names:
+        (folder / name).parent.mkdir(exist_ok=True)
+    for name, kind in videos.items():
+        shutil.copy(root / f"{kind}.mkv", folder / name)
+    for at, name in enumerate(audio):
+        write_media(folder / name, waveform=tone(1000 + 700 * at, seconds=1))
+    rows = [{"path": names[at % len(names)]} for at in named]
+
+    found = [*run.iter_predictions(rows, videos=folder, views=1)]
+    with pytest.MonkeyPatch.context() as patch:
+        patch.setattr(clip_tables, "MAX_CHECKED_FILES", 0)
+        listed = [*run.iter_predictions(rows, videos=folder, views=1)]
+    assert len(found) == len(rows)
+    for one, other in zip(found, listed, strict=True):
+        assert (one.error, one.note) == (other.error, other.note)
+        np.testing.assert_equal(dict(one.outputs), dict(other.outputs))
 
 
 def test_the_other_heads_of_a_failed_clip_stay_readable(run, root):
