@@ -16,7 +16,7 @@ MIN_LOSS = 0.097 - 3 * 0.022
 exceeds half of that loss by 0.068, which is four of its standard deviations."""
 
 
-@pytest.mark.release
+@pytest.mark.slow
 @pytest.mark.in_process
 def test_joint_training_hurts_and_probe_free_recovers_half_of_the_loss(tmp_path):
     make = ["make", "--dry-run", "--no-print-directory", "--old-file=install", "demo-keypad", f"KEYPAD={tmp_path}"]
