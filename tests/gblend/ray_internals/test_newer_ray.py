@@ -195,8 +195,6 @@ def test_two_workers_learn_without_the_checks_at_their_start(remove, ray_session
     assert gb.fit(data, SHORT, out=tmp_path / "run", compute=ComputeConfig(workers=2)).scores["val"] > ABOVE_CHANCE
 
 
-# That callback copies Ray Data's context, and Ray warns of the deprecated fields that it has set itself.
-@pytest.mark.filterwarnings("ignore::DeprecationWarning:ray.data.context")
 def test_a_trainer_keeps_rays_callbacks_if_that_for_datasets_has_moved(remove):
     remove(DATASETS_CALLBACK)
     trainer = GroupTrainer(lambda _: None, scaling_config=ray.train.ScalingConfig(num_workers=1))
