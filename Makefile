@@ -117,7 +117,7 @@ upper-bounds:
 	$(BOUNDS_VENV)/bin/uv build --quiet --python $(BOUNDS_VENV)/bin/python --out-dir $(BOUNDS_VENV)/dist
 	$(INSTALL) "$$(ls $(BOUNDS_VENV)/dist/*.whl)[$(USER_EXTRAS)]"
 	$(run_commands)
-	$(INSTALL) beartype hypothesis pytest pytest-timeout pytest-xdist soundfile
+	$(INSTALL) beartype hypothesis pytest pytest-timeout pytest-xdist
 	GBLEND_TYPE_CHECKS=0 $(BOUNDS_VENV)/bin/python -m pytest -n 2 -m 'not (slow or release)' $(LIBRARY_TESTS)
 	$(BOUNDS_VENV)/bin/python -c 'from tests.support.installed_chain import print_versions; print_versions()'
 	rm -rf $(BOUNDS_VENV)

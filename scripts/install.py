@@ -10,6 +10,7 @@ those that the jobs import are compiled. Python would do that by itself, but not
 many containers: there, each of Ray's processes would compile PyTorch again.
 """
 
+import importlib.metadata
 import json
 import os
 import subprocess
@@ -67,6 +68,7 @@ for folder in (*parts, *PIL.__path__, "gblend", "jobs", "pipelines"):
 """They run side by side, import what jobs import at their start, and compile the packages that load parts later."""
 
 LIST_SETTINGS = """
+import importlib.metadata
 import json
 from pip._internal.commands import create_command
 parser = create_command("install").parser
@@ -128,6 +130,19 @@ def install_packages(project: str) -> None:
     install([*PIP, "install", "--no-compile"], project, {})
 
 
+def remove_broken_soundfile() -> None:
+    """Uninstall a soundfile that cannot be imported, such as its pure wheel on a system without libsndfile.
+
+    gblend does not use it, but environments of earlier releases have it. transformers imports it wherever it is
+    installed, and then fails too.
+    """
+    if not any(importlib.metadata.distributions(name="soundfile")):
+        return
+    if subprocess.run([sys.executable, "-c", "import soundfile"], capture_output=True, check=False).returncode != 0:
+        print("removing soundfile, which cannot be imported and which gblend does not need", flush=True)
+        subprocess.run([*PIP, "uninstall", "--quiet", "--yes", "soundfile"], check=True)
+
+
 def compile_imports() -> None:
     """Write the bytecode of the modules that jobs import."""
     environment = {**os.environ, "PYTHONDONTWRITEBYTECODE": ""}
@@ -139,6 +154,7 @@ def compile_imports() -> None:
 if __name__ == "__main__":
     try:
         install_packages(f".[{','.join([*EXTRAS, *sys.argv[1:]])}]")
+        remove_broken_soundfile()
         compile_imports()
     except subprocess.CalledProcessError:
         sys.exit("error: the installation has failed; the lines above say why")

@@ -15,7 +15,6 @@ from itertools import groupby
 
 import numpy as np
 import pytest
-import soundfile
 import torch
 from torch import nn
 from torchvision.models.resnet import BasicBlock
@@ -29,6 +28,7 @@ from tests.support.commands import assert_taken, commands_in
 from tests.support.feature_tables import write_features
 from tests.support.media import ordinary_clip
 from tests.support.paths import ROOT
+from tests.support.plain_flac import encode_flac
 from tests.support.public_networks import pointwise_and_depthwise
 from tests.support.tone_videos import RGB, SETTINGS, write_videos
 
@@ -204,7 +204,7 @@ def test_the_guide_for_audioset_learns_from_the_whole_clip_of_audio_alone(tmp_pa
     (tmp_path / "videos").mkdir()
     for name, mids in audioset(tmp_path, (6, 9, 12)).items():
         audio = sum(sounds[mid] for mid in mids.split(",")) / 2 + rng.normal(0, 0.001, len(times_s))
-        soundfile.write(tmp_path / f"videos/{name}.flac", audio, 16_000)
+        (tmp_path / f"videos/{name}.flac").write_bytes(encode_flac((audio * 32_767).astype(np.int16), 16_000))
     manifest, *_, preprocess, train = guide_commands("audioset", tmp_path)
     run_commands([manifest, preprocess, train], capsys, train=f"{ONE_CPU} {ONE_AUDIO_BLOCK} --blend.holdout-share 0.2")
     assert gb.load_run(tmp_path / "audio-run").scores["test"] == 1.0

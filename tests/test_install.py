@@ -1,13 +1,16 @@
-"""scripts/install.py takes packages from where pip would."""
+"""scripts/install.py takes packages from where pip would, and repairs an earlier installation."""
 
+import importlib.util
 import os
 import subprocess
 import sys
+import venv
 import zipfile
 
 import pytest
 
 from scripts import install
+from tests.support.paths import ROOT
 
 
 @pytest.fixture
@@ -68,3 +71,22 @@ def test_pip_installs_if_uv_fails_or_would_ignore_a_setting(settings, uv_fails, 
     monkeypatch.setattr(install, "UV_INSTALL", program("uv", int(uv_fails)))
     install.install_packages(".[demo]")
     assert [line for line in capfd.readouterr().out.splitlines() if ".[demo]" in line] == [f"{installer} .[demo]"]
+
+
+@pytest.mark.parametrize(("source", "stays"), [("", True), ("raise OSError('no libsndfile')", False), (None, False)])
+def test_only_a_soundfile_that_cannot_be_imported_is_removed(source, stays, tmp_path):
+    venv.create(tmp_path)
+    (packages,) = tmp_path.glob("lib/*/site-packages")
+    (packages / "pip").symlink_to(importlib.util.find_spec("pip").submodule_search_locations[0])
+    if source is not None:
+        (packages / "soundfile.py").write_text(source)
+        metadata = packages / "soundfile-1.dist-info"
+        metadata.mkdir()
+        (metadata / "METADATA").write_text("Metadata-Version: 2.1\nName: soundfile\nVersion: 1\n")
+        (metadata / "RECORD").write_text(
+            "".join(f"{path},,\n" for path in ("soundfile.py", *metadata.iterdir(), metadata / "RECORD"))
+        )
+    program = "from scripts.install import remove_broken_soundfile; remove_broken_soundfile()"
+    logged = subprocess.check_output([tmp_path / "bin/python", "-c", program], cwd=ROOT, text=True)
+    assert len([*packages.glob("soundfile*")]) == (2 if stays else 0)
+    assert ("removing soundfile" in logged) == bool(source)

@@ -38,7 +38,7 @@ jobs:
       - name: Free disk space for the environment of 8 GB
         run: sudo rm -rf /usr/local/lib/android /usr/share/dotnet
       - name: Install the speech synthesizer for the tests of transcripts
-        run: sudo apt-get update && sudo apt-get install --yes --no-install-recommends espeak-ng libsndfile1
+        run: sudo apt-get update && sudo apt-get install --yes --no-install-recommends espeak-ng
       - name: Install Azurite for the tests of Azure Blob Storage
         run: sudo npm install --global --ignore-scripts azurite@3.35.0
       - run: make ${{ matrix.part }}

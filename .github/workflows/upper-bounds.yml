@@ -22,6 +22,4 @@ jobs:
           python-version: "3.14"
       - name: Free disk space for the environment of 9 GB
         run: sudo rm -rf /usr/local/lib/android /usr/share/dotnet
-      - name: Install libsndfile for the tests of decoding
-        run: sudo apt-get update && sudo apt-get install --yes --no-install-recommends libsndfile1
       - run: make upper-bounds

@@ -6,7 +6,7 @@
 working_dir: .
 pip:
   # Ray reuses an environment while this list stays the same. So it has a checksum of the pins and the dependencies.
-  - "--constraint ${RAY_RUNTIME_ENV_CREATE_WORKING_DIR}/constraints.txt # e9c78214"
+  - "--constraint ${RAY_RUNTIME_ENV_CREATE_WORKING_DIR}/constraints.txt # aec91d4e"
   - "${RAY_RUNTIME_ENV_CREATE_WORKING_DIR}/jobs/cluster/environment"
 config:
   setup_timeout_seconds: 3600

@@ -2,10 +2,10 @@
 
 import numpy as np
 import pytest
-import soundfile
 
 import gblend as gb
 from gblend.schemas import FeatureSpec, FlowSpec, RgbSpec, Task
+from tests.support.frame_folders import write_wav
 from tests.support.interrupted_runs import SAVED, stop_before
 from tests.support.shards import Clip, write_dataset
 from tests.support.trained_runs import history_of
@@ -82,7 +82,7 @@ def tones(tmp_path_factory):
     rows = []
     for at, split in enumerate(["train"] * 36 + ["val"] * 12 + ["test"] * 12):
         tone = 0.3 * np.sin(np.arange(19_200) * (0.15 + 0.3 * (at % 3) + 0.0003 * at))
-        soundfile.write(root / f"{at}.wav", rng.normal(tone, 0.03), 16_000)
+        write_wav(root / f"{at}.wav", rng.normal(tone, 0.03))
         rows.append({"path": f"{at}.wav", "label": f"tone {at % 3}", "split": split})
     return gb.preprocess(gb.Manifest.from_table(rows, videos=root), out=root / "data", modalities=["logmel"])
 

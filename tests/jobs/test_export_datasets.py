@@ -10,7 +10,6 @@ import lance
 import numpy as np
 import pyarrow as pa
 import pytest
-import soundfile
 import webdataset
 from PIL import Image
 
@@ -22,6 +21,7 @@ from tests.gblend.data.test_tensor_column import tensor_of, with_column
 from tests.support.corrected_jobs import AFTER, BEFORE, config
 from tests.support.noisy_dataset import ACTION, EVENT, write_noisy
 from tests.support.one_process import write_in_one_process
+from tests.support.plain_flac import decode_flac
 from tests.support.shards import gradient_clip, write_dataset, write_done
 from tests.support.small_jobs import run, write_videos
 
@@ -196,7 +196,7 @@ def test_waveforms_stay_the_stored_flac_files(tmp_path):
     export("webdataset", data, tmp_path / "tars")
     sounding, silent = samples(tmp_path / "tars", "train")
     assert "waveform.flac" not in silent
-    np.testing.assert_array_equal(soundfile.read(io.BytesIO(sounding["waveform.flac"]), dtype="int16")[0], audio)
+    np.testing.assert_array_equal(decode_flac(sounding["waveform.flac"]), audio)
     export("huggingface", data, tmp_path / "tables")
     rows = datasets.load_dataset(str(tmp_path / "tables"), cache_dir=str(tmp_path / "cache"))["train"]
     assert rows.features["waveform"].sampling_rate == 16_000

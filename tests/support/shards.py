@@ -1,7 +1,6 @@
 """Dataset directories as preprocessing writes them, from given arrays, with only pyarrow and the codecs."""
 
 import hashlib
-import io
 from collections.abc import Mapping
 from dataclasses import dataclass, replace
 from pathlib import Path
@@ -9,7 +8,6 @@ from pathlib import Path
 import cv2
 import numpy as np
 import pyarrow as pa
-import soundfile
 
 from gblend.schemas import (
     DatasetInfo,
@@ -25,6 +23,7 @@ from gblend.schemas import (
     tensor_schema,
 )
 from gblend.storage.h264 import encode_h264
+from tests.support.plain_flac import encode_flac
 
 TASK = Task(name="action", kind="single", classes=("a", "b", "c"))
 
@@ -159,10 +158,9 @@ def _values(clip: Clip, modality: str, spec: FeatureSpec) -> dict:
     if modality == "waveform":
         if clip.waveform is None:
             return {}
-        audio, rate_hz = io.BytesIO(), spec.waveform.sample_rate_hz
-        soundfile.write(audio, clip.waveform, rate_hz, format="FLAC", subtype="PCM_16")
+        rate_hz = spec.waveform.sample_rate_hz
         times = {"audio_start_s": 0.0, "audio_end_s": len(clip.waveform) / rate_hz}
-        return {"sample_rate_hz": rate_hz, **times, "sound": audio.getvalue()}
+        return {"sample_rate_hz": rate_hz, **times, "sound": encode_flac(clip.waveform, rate_hz)}
     images = clip.frames if modality == "rgb" else clip.flow
     if images is None:
         return {}

@@ -9,11 +9,11 @@ import pandas as pd
 import pyarrow as pa
 import pyarrow.parquet as pq
 import pytest
-import soundfile
 
 import gblend as gb
 from gblend.jobs.cli import main
 from tests.support.feature_tables import CLASSES, SPLITS, noisy_vectors, write_features
+from tests.support.frame_folders import write_wav
 from tests.support.tone_videos import SETTINGS
 
 pytestmark = [pytest.mark.slow, pytest.mark.report, pytest.mark.in_process]
@@ -113,8 +113,7 @@ def test_every_clip_has_a_row_with_or_without_label_and_modality(tmp_path):
 def test_a_repaired_training_file_costs_no_score_of_val(tmp_path):
     for at in range(24):
         file = tmp_path / "media" / ("train" if at < 16 else "val") / f"class{at % 2}" / f"{at}.wav"
-        file.parent.mkdir(parents=True, exist_ok=True)
-        soundfile.write(file, 0.5 * np.sin(np.arange(24000) * (0.1 + at % 2 + at / 1000)), 16000)
+        write_wav(file, 0.5 * np.sin(np.arange(24000) * (0.1 + at % 2 + at / 1000)))
     manifest = gb.Manifest.from_folder(tmp_path / "media")
     preprocess = partial(gb.preprocess, manifest, out=tmp_path / "data", modalities=["logmel"], max_error_rate=0.5)
     broken = {file: file.read_bytes() for file in (tmp_path / "media").glob("train/*/[01].wav")}
