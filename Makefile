@@ -43,18 +43,19 @@ demo: install
 demo-ray: install
 	$(VENV)/bin/gblend demo --keypad --out demo-out
 
-# More methods and seeds, without Ray, on videos on which joint training hurts (docs/guides/keypad.md).
-KEYPAD := demo-out/keypad
+# The videos and settings of demo-ray, with more methods and seeds, and without Ray (docs/guides/keypad.md).
+# demo-out/keypad may have the output of an earlier release, whose videos differ.
+KEYPAD := demo-out/keypad-2
 SEEDS := 0 1 2
 
 demo-keypad: install
 	$(VENV)/bin/python examples/keypad.py $(KEYPAD)/videos
 	$(VENV)/bin/gblend manifest folder --videos $(KEYPAD)/videos --out $(KEYPAD)/clips.parquet
 	$(VENV)/bin/gblend preprocess --manifest $(KEYPAD)/clips.parquet --videos $(KEYPAD)/videos --out $(KEYPAD)/data \
-		--modalities rgb logmel --rgb.fps 10 --rgb.short-side-px 36
-	$(VENV)/bin/gblend compare small-cpu --data $(KEYPAD)/data --out $(KEYPAD)/comparison \
-		--input.frames 2 --input.mel-frames 32 --input.mel-alignment clip --blend.refit-epochs 0 \
-		--model.fused-projection 0 --methods uni:rgb uni:logmel naive equal online probe-free --seeds $(SEEDS)
+		--modalities rgb logmel --rgb.fps 10 --rgb.short-side-px 25
+	$(VENV)/bin/gblend compare gblend/demo/keypad_settings.json --data $(KEYPAD)/data --out $(KEYPAD)/comparison \
+		--blend.first-epochs 2 --blend.next-epochs 2 --blend.probe-end last \
+		--methods uni:rgb uni:logmel naive equal online probe-free --seeds $(SEEDS)
 
 # The type checker uses one core for a minute, so the tests begin beside it.
 test: venv

@@ -72,11 +72,12 @@ def demo(
         ray: Instead, start a Ray cluster on this machine and submit four jobs to it: preprocess, tune, train on two
             workers, and predict. The results go to OUT/ray.
         keypad: Instead, generate videos of digits on which adding audio hurts, start such a cluster, and submit four
-            jobs to it: preprocess, compare on two workers, tune, and predict. The results go to OUT/ray-keypad.
+            jobs to it: preprocess, compare on two workers, tune, and predict. The results go to OUT/ray-keypad,
+            or to OUT/ray-keypad-2 if that has the demo of an earlier release.
     """
     if keypad:
         refuse_unused(demo, "with --keypad", seeds=seeds, workers=workers)
-        return keypad_on_ray(Path(out, "ray-keypad").resolve(), seed=seed)
+        return keypad_on_ray(Path(out), seed=seed)
     if ray:
         refuse_unused(demo, "with --ray", seeds=seeds, workers=workers)
         return atari_on_ray(Path(out, "ray").resolve(), seed=seed)
@@ -111,16 +112,20 @@ def demo(
     return report
 
 
-def keypad_on_ray(root: Path, *, seed: int) -> Result:
+def keypad_on_ray(out: Path, *, seed: int) -> Result:
     """Generate the keypad videos, and submit the jobs that show joint training hurt, and its remedy."""
     # Not at the top, because they import OpenCV and PyTorch, which `--help` must not wait for.
     from gblend.api.manifest import Manifest
     from gblend.demo import keypad, keypad_jobs
     from gblend.results.text_format import wrapped
 
+    root = (out / "ray-keypad").resolve()
+    if keypad_jobs.is_of_earlier_demo(root):
+        echo(f"{root} has the demo of an earlier release, so this one writes to ray-keypad-2 beside it")
+        root = (out / "ray-keypad-2").resolve()
     steps = 2 + len(keypad_jobs.JOBS)
     with claim_output(str(root)):
-        title = f"generating {sum(keypad.CLIPS.values()):,} videos: a digit in the frames, and its beep in noisy audio"
+        title = f"generating {sum(keypad.CLIPS.values()):,} videos: a digit in the frames, and its tone in noisy audio"
         with stage(1, title, steps=steps):
             keypad.write_videos(root / "videos", seed=seed, replaces=False)
             with muted("gblend.api.manifest", below=logging.WARNING):

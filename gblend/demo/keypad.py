@@ -1,6 +1,7 @@
-"""Generates videos on which joint training hurts.
+"""Generates videos on which joint training hurts, and Gradient-Blending helps.
 
-The frames show a digit. The audio has the beep of its key among three others, in a noise that is easy to memorize.
+The frames show a digit, which is rotated so far that it is sometimes mistaken. The audio has the tone of its key and
+that of a random key, so it leaves two candidates. Its noise differs in every video, and is easy to memorize.
 """
 
 import io
@@ -26,7 +27,7 @@ def make_frames(digit: int, rng: np.random.Generator) -> Iterator[np.ndarray]:
     """Yield the RGB frames of a rotated digit that drifts over a random background."""
     glyph = np.zeros((SIDE_PX, SIDE_PX), np.uint8)
     cv2.putText(glyph, str(digit), (17, 48), cv2.FONT_HERSHEY_SIMPLEX, 1.5, 255, int(rng.integers(2, 5)), cv2.LINE_AA)
-    pose = cv2.getRotationMatrix2D((SIDE_PX / 2, SIDE_PX / 2), rng.uniform(-35, 35), rng.uniform(0.9, 1.4))
+    pose = cv2.getRotationMatrix2D((SIDE_PX / 2, SIDE_PX / 2), rng.uniform(-70, 70), rng.uniform(0.9, 1.4))
     pose[:, 2] += rng.uniform(-7, 7, 2)
     step_px = rng.uniform(-1, 1, 2)
     background = cv2.resize(rng.uniform(0, 120, (8, 8, 3)), (SIDE_PX, SIDE_PX))
@@ -38,15 +39,15 @@ def make_frames(digit: int, rng: np.random.Generator) -> Iterator[np.ndarray]:
 
 
 def make_audio(digit: int, rng: np.random.Generator) -> np.ndarray:
-    """Return (1, samples): the beeps of the digit and of three random keys, in noise with a random spectrum."""
-    beeps = np.zeros_like(TIME_S)
-    for key in [digit, *rng.integers(10, size=3)]:
+    """Return (1, samples): the tones of the digit and of one random key, in noise with a random spectrum."""
+    tones = np.zeros_like(TIME_S)
+    for key in (digit, rng.integers(10)):
         pitch_hz = 400 * 1.35**key
-        envelope = np.exp(-(((TIME_S - rng.uniform(0.05, 0.45)) / rng.uniform(0.02, 0.1)) ** 2))
-        beeps += rng.uniform(0.3, 1) * envelope * np.sin(2 * np.pi * pitch_hz * TIME_S)
+        tones += rng.uniform(0.3, 1) * np.sin(2 * np.pi * pitch_hz * TIME_S)
     spectrum = np.fft.rfft(rng.normal(size=len(TIME_S)))
-    gains = np.exp(np.interp(np.linspace(0, 1, len(spectrum)) ** 0.5, np.linspace(0, 1, 16), rng.normal(size=16)))
-    return (0.15 * beeps + 0.01 * np.fft.irfft(spectrum * gains)).astype(np.float32)[None]
+    log_gains = rng.normal(scale=0.3, size=16)
+    gains = np.exp(np.interp(np.linspace(0, 1, len(spectrum)) ** 0.5, np.linspace(0, 1, 16), log_gains))
+    return (0.05 * tones + 0.01 * np.fft.irfft(spectrum * gains)).astype(np.float32)[None]
 
 
 def make_video(digit: int, rng: np.random.Generator) -> bytes:

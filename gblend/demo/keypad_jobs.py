@@ -1,5 +1,6 @@
 """The jobs of ``gblend demo --keypad``: their settings, their commands, and a summary of their results."""
 
+import json
 from dataclasses import dataclass
 from pathlib import Path
 
@@ -11,39 +12,36 @@ from gblend.runs.finished_runs import read_runs
 from gblend.search.final_comparison import UNSEARCHED, WINNER
 from gblend.search.point_text import with_point
 from gblend.search.race import RECIPE_TRIAL
+from gblend.search.sampling import Point
 from gblend.search.stored_models import compare_models
 from gblend.search.trial_files import load_trials
 from gblend.search.trial_results import Trial
 from gblend.search.winner import read_selection
+from gblend.storage.documents import read_json
 
 SEED = 0
 """Seed of all trainings. It is the default of `gblend tune`."""
 
 SETTINGS_FILE = "settings.json"
 
-SETTINGS = {
-    "base_recipe": "small-cpu",
-    # As in Table 2 of the paper: frames and audio, and a plain MLP as the fused head, which alone predicts.
-    "modalities": ["rgb", "logmel"],
-    "model": {"fused_projection": 0},
-    "predict_by": "fused",
-    "blend": {"refit_epochs": 0},
-    # The videos last half a second.
-    "input": {"frames": 2, "mel_frames": 32, "mel_alignment": "clip"},
-}
+SETTINGS = json.loads(Path(__file__).with_name("keypad_settings.json").read_text())
+"""They are a file, because `make demo-keypad` trains with them too. The tutorial explains them."""
+
+SCHEDULE = "--blend.first-epochs 2 --blend.next-epochs 2 --blend.probe-end last"
+"""These are not among the `SETTINGS`, because `compare` would warn that none of its methods uses them."""
 
 JOBS = {
     "preprocess on Ray Data: decode the frames, and compute optical flow and log-mel spectrograms": (
         'gblend preprocess --manifest "$OUT/clips.parquet" --videos "$OUT/videos" --out "$OUT/data" '
-        "--rgb.fps 10 --rgb.short-side-px 36 --flow.preset fast --flow.codec raw"
+        "--rgb.fps 10 --rgb.short-side-px 25 --flow.preset fast --flow.codec raw"
     ),
     "compare on Ray Train: does a model of the frames (rgb) get worse if it also reads the audio?": (
         f'gblend compare "$OUT/{SETTINGS_FILE}" --data "$OUT/data" --out "$OUT/comparison" '
         f"--methods uni:rgb naive equal --seeds {SEED} --workers {WORKERS}"
     ),
-    "tune on Ray Tune: try three schedules of Gradient-Blending, which estimates a loss weight for each head": (
+    "tune on Ray Tune: train Gradient-Blending, which estimates a loss weight for each head, and two variants": (
         f'gblend tune "$OUT/{SETTINGS_FILE}" --data "$OUT/data" --out "$OUT/search" '
-        "--space schedules --num-samples 3 --blend.probe-epochs 2 --no-retrain"
+        f"--space schedules --num-samples 3 --no-retrain {SCHEDULE}"
     ),
     "predict on Ray Data: classify the test videos with the model of the search's winner": (
         'gblend predict --run "$OUT/search" "$OUT/videos/test" --out "$OUT/predictions.parquet" --clips 1'
@@ -57,6 +55,8 @@ class SearchScores:
     """The winner of a search, and the test scores of its model and of that of trial 0."""
 
     winner: Trial
+    winner_changes: Point
+    """The values in which the winner differs from trial 0."""
     winner_score: float
     recipe_score: float
 
@@ -98,17 +98,30 @@ class Summary:
     def _differences(self) -> str:
         scores = self.accuracies
         return (
-            f"With audio, naive training scored {_relation(scores.naive, scores.frames)} the frames alone, "
-            f"and the winner {_relation(scores.winner, scores.naive)} naive training."
+            f"With audio, naive training scored {_relation(scores.naive, scores.frames)} the frames alone. The paper's "
+            f"method, with gblend's rules against noise (trial {RECIPE_TRIAL}), scored "
+            f"{_relation(scores.online, scores.naive)} naive training, {_relation(scores.online, scores.equal)} equal "
+            f"weights, and {_relation(scores.online, scores.frames)} the frames alone."
         )
 
     def _winner(self) -> str:
         if self.winner_trial == RECIPE_TRIAL:
-            return "The winner is the paper's method, online Gradient-Blending, with gblend's rules against noise."
-        return f"The winner is not the paper's method, but gblend's variant of it: {self.winner_method}."
+            return (
+                f"The search kept trial {RECIPE_TRIAL}, because no variant led it by more than a standard error on val."
+            )
+        return (
+            f"On val, the search chose a variant that is not in the paper: {self.winner_method}. On test, it scored "
+            f"{_relation(self.accuracies.winner, self.accuracies.online)} trial {RECIPE_TRIAL}."
+        )
 
 
-CAVEAT = "The videos were generated to show that audio can hurt, and the demo trains one seed; another may differ."
+CAVEAT = "The videos, networks and settings were designed to show the paper's effect, and these scores are of one seed."
+
+
+def is_of_earlier_demo(out: Path) -> bool:
+    """Whether a directory is of the demo of 0.12.0, which had other videos, and whose settings name no encoder."""
+    path = out / SETTINGS_FILE
+    return path.exists() and not read_json(str(path)).get("model", {}).get("encoders")
 
 
 def read_summary(out: Path) -> Summary:
@@ -125,7 +138,7 @@ def read_summary(out: Path) -> Summary:
             winner=found.winner_score,
         ),
         winner_trial=found.winner.number,
-        winner_method=with_point(found.winner.trial_config, found.winner.point),
+        winner_method=with_point(found.winner.trial_config, found.winner_changes),
     )
 
 
@@ -138,8 +151,10 @@ def read_search(search: str) -> SearchScores:
         raise JobError(f"{search} has a winner that the demo has not scored; delete it, and run the demo again")
     table = models.tables[0]
     scores = {row.method: table.score(row) for row in table.rows}
+    recipe = selection.baseline.point
     return SearchScores(
         winner=selection.winner,
+        winner_changes={name: value for name, value in selection.winner.point.items() if value != recipe.get(name)},
         winner_score=scores[WINNER],
         recipe_score=scores[WINNER if selection.keeps_recipe else UNSEARCHED],
     )
