@@ -39,6 +39,7 @@ from gblend.runs.identity.run_files import (
     settings_to_keep,
 )
 from gblend.runs.memory_count import MEASURED_CLIPS, empty_inputs
+from gblend.runs.mirrored_classes import mirrored_class_notes
 from gblend.runs.progress import branch_epochs, network_epochs
 from gblend.runs.repeated_windows import repetition_notes
 from gblend.runs.source_run import describe_start, start_model
@@ -205,6 +206,7 @@ def make_plan(
     networks = [_check_network(loaded, own, compute, unfinished) for own in variants.values()]
     padding = short_clip_notes(data, config.input, modalities) if unfinished else []
     repeats = repetition_notes([run.spec for run in runs if not run.is_finished], config, loaded, data=data)
+    mirrored = [note for name in unfinished for note in mirrored_class_notes(name, config, loaded)]
     return Plan(
         data=data,
         # Labels may be corrected while the runs are trained, and all of them need the same ones.
@@ -215,7 +217,7 @@ def make_plan(
         clips_bytes=loaded.train.memory_bytes() if isinstance(loaded.train, StoredClipDataset) else 0,
         test=test,
         splits=tuple(loaded.splits),
-        notes=(*loaded.notes, *padding, *repeats, *leaks),
+        notes=(*loaded.notes, *padding, *repeats, *mirrored, *leaks),
         leaks=tuple(leaks),
         start=start,
         group=group,

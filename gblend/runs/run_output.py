@@ -13,6 +13,7 @@ from gblend.runs.identity.run_files import read_result
 from gblend.runs.identity.seen_clips import write_seen
 from gblend.runs.learning_check import beats_guessing
 from gblend.runs.make_trainer import RunSetup
+from gblend.runs.mirrored_classes import mirrored_class_notes
 from gblend.runs.run_scores import RunScores
 from gblend.runs.trainer import Trainer
 from gblend.schemas import run as files
@@ -44,7 +45,7 @@ def describe_run(run: RunSetup, trainer: Trainer | None) -> RunResult:
         untrained_classes={key: len(names) for key, names in untrained.items()},
         untrained_class_names=untrained,
         workers=distributed.world_size(),
-        notes=data.notes,
+        notes=(*data.notes, *mirrored_class_notes(run.spec.method, run.requested, data)),
         scores={},
         borrowed_epochs=0.0,
         train_samples=0,

@@ -3,6 +3,7 @@
 from dataclasses import dataclass, replace
 
 from gblend.config import TrainConfig
+from gblend.config.feature_differences import described_differences
 from gblend.config.roles import Role, names_with
 from gblend.config.settings import setting_differences, setting_of
 from gblend.data.run_data import RunData
@@ -152,6 +153,6 @@ def feature_differences(modality: str, source: RunDatasetInfo, inputs: RunDatase
     """Describe the differences in how a modality was computed for the source run."""
     if modality in STORED_MODALITIES:
         before = replace(source.features, format_version=inputs.features.format_version)
-        return setting_differences(before.describe(modality), inputs.features.describe(modality))
+        return described_differences(before.describe(modality), inputs.features.describe(modality))
     old, new = source.encoders.get(modality), inputs.encoders.get(modality)
     return [f"{modality}: {old.text} there, {new.text} now"] if old and new and not old.is_same(new) else []
