@@ -128,6 +128,7 @@ class Inventory:
                 split: {
                     "clips": media.clips,
                     "sizes": media.sizes,
+                    "clips_with_repeated_frames": sum(fraction > 0 for fraction in media.repeated_fractions),
                     **{name: dict(summary_statistics(values)) for name, values in media.values.items()},
                 }
                 for split, media in self.media.items()

@@ -212,7 +212,7 @@ def _indented(titles: list[str], rows: list[list[str]]) -> list[str]:
 
 def findings(inventory: Inventory) -> tuple[str, ...]:
     """Return one sentence per problem."""
-    kinds = (_clip_findings, _flow_findings, _label_findings, _split_findings)
+    kinds = (_clip_findings, _flow_findings, _repeat_findings, _label_findings, _split_findings)
     return (*(finding for kind in kinds for finding in kind(inventory)), *inventory.notes)
 
 
@@ -240,6 +240,17 @@ def _flow_findings(inventory: Inventory) -> Iterator[str]:
         yield (
             f"flow is clipped in {clipped} of {len(percents)} measured clips, in up to {max(percents):.0f} % of the "
             "pixels; preprocess into another directory with a higher --flow.bound-px or --rgb.fps"
+        )
+
+
+def _repeat_findings(inventory: Inventory) -> Iterator[str]:
+    measured = [fraction for media in inventory.media.values() for fraction in media.repeated_fractions]
+    if fractions := [fraction for fraction in measured if fraction > 0]:
+        yield (
+            f"frames repeat in {len(fractions)} of {len(measured)} measured clips, so about "
+            f"{100 * np.median(fractions):.0f} % of their flow fields are empty in the middle of motion; preprocess "
+            "into another directory with an --rgb.fps of at most the camera's rate, or first drop the repeats with "
+            "`ffmpeg -i in.mp4 -vf mpdecimate -fps_mode vfr out.mp4`"
         )
 
 

@@ -1,7 +1,7 @@
 """Measures brightness, motion, loudness and source frame rate on a random sample of the clips of a split.
 
-Only one image of each clip is decoded, so this takes seconds even for a million clips. It is enough to see whether two
-splits differ.
+Only one frame and a few flow fields of each clip are decoded, so this takes seconds even for a million clips. It is
+enough to see whether two splits differ.
 """
 
 import math
@@ -17,6 +17,7 @@ from gblend.data.image_reader import ImageReader
 from gblend.data.inputs import flow_to_pixels
 from gblend.data.shard_reader import ClipReader
 from gblend.data.stored_clip import StoredClip, decode_clip_rows
+from gblend.inspection.repeated_frames import Fields, repeated_fraction
 from gblend.schemas import DatasetInfo, FeatureSpec
 
 MAX_CLIPS = 256
@@ -28,12 +29,21 @@ MAX_SHARDS = 32
 CLIPPED = 0.98
 """Flow from this fraction of its bound on counts as clipped, because JPEG moves levels by one or two."""
 
+MAX_FIELDS = 30
+"""Maximum number of consecutive flow fields of a clip in which to look for repeated frames."""
+
+COARSE_SIDE_PX = 32
+"""Of these fields, only about this many pixels along the short side are used."""
+
+NOISE_LEVELS = 2
+"""Flow within this many levels of zero counts as none: zero lies between two levels, and JPEG moves them."""
+
 QUANTITIES = {
     "brightness": "mean level of the middle frame, 0 to 255",
     "motion_px": "mean displacement in the middle flow field, in stored pixels",
     "clipped_flow": "percent of the pixels of that field that reach --flow.bound-px",
     "loudness": "mean log-mel of the recorded audio, natural logarithm",
-    "source_fps": "different source frames per second, at most the stored rate",
+    "source_fps": "source frames per second by their time stamps, at most the stored rate",
 }
 """Measured quantities and their descriptions."""
 
@@ -47,6 +57,8 @@ class MediaStatistics:
     """Per quantity of `QUANTITIES`, the values of all clips that have it. Quantities without a clip are missing."""
     sizes: dict[str, int]
     """Number of clips per frame size in pixels, such as ``48x36`` (height x width), the most frequent size first."""
+    repeated_fractions: tuple[float, ...]
+    """For each clip with consecutive flow fields, which fraction of them is empty because frames repeat."""
 
 
 def measure_media(data: str, info: DatasetInfo, index: ClipIndex) -> MediaStatistics:
@@ -59,6 +71,7 @@ def measure_media(data: str, info: DatasetInfo, index: ClipIndex) -> MediaStatis
     reader = ClipReader(data, info, info.features.network_modalities)
     values: dict[str, list[float]] = {name: [] for name in QUANTITIES}
     sizes = Counter[str]()
+    repeated_fractions = []
     for shard, row in zip(sample.shards, sample.rows.tolist(), strict=True):
         rows = reader.read_rows(shard, row, reader.modalities)
         clip = decode_clip_rows(rows, {})
@@ -69,6 +82,8 @@ def measure_media(data: str, info: DatasetInfo, index: ClipIndex) -> MediaStatis
             values["motion_px"].append(float(np.linalg.norm(flow_px, axis=-1).mean()))
             is_clipped = np.abs(flow_px).max(axis=-1) >= CLIPPED * info.features.flow.bound_px
             values["clipped_flow"].append(100 * float(is_clipped.mean()))
+            if info.features.flow.pairs is None:
+                repeated_fractions.append(repeated_fraction(decode_middle_fields(clip, info.features)))
         if clip.logmel is not None:
             values["loudness"].append(float(recorded_logmel(clip, info.features).mean()))
         if clip.height:
@@ -80,6 +95,7 @@ def measure_media(data: str, info: DatasetInfo, index: ClipIndex) -> MediaStatis
         clips=len(sample),
         values={name: np.array(numbers) for name, numbers in values.items() if numbers},
         sizes=dict(sorted(sizes.items(), key=lambda item: (-item[1], item[0]))),
+        repeated_fractions=tuple(repeated_fractions),
     )
 
 
@@ -110,6 +126,18 @@ def decode_flow(clip: StoredClip, position: int, spec: FeatureSpec) -> Float32[n
     levels = ImageReader(clip, "flow", spec)[position]
     bound_px = float(np.float32(spec.flow.bound_px))
     return flow_to_pixels(np.moveaxis(levels, 0, -1).astype(np.float32), bound_px)
+
+
+def decode_middle_fields(clip: StoredClip, spec: FeatureSpec) -> Fields:
+    """Decode `MAX_FIELDS` consecutive flow fields at a low resolution, and without the noise of their storage."""
+    reader = ImageReader(clip, "flow", spec)
+    first = max(0, (len(reader) - MAX_FIELDS) // 2)
+    step = max(1, min(spec.flow.stored_size(clip.height, clip.width)) // COARSE_SIDE_PX)
+    images = (np.asarray(reader.decode(at)) for at in range(len(reader))[first : first + MAX_FIELDS])
+    levels = np.stack([image[:, ::step, ::step] for image in images], dtype=np.float32)
+    flow_px = flow_to_pixels(np.moveaxis(levels, 1, -1), spec.flow.bound_px)
+    noise_px = NOISE_LEVELS * 2 * spec.flow.bound_px / 255
+    return np.where(np.abs(flow_px) > noise_px, flow_px, 0)
 
 
 def recorded_logmel(clip: StoredClip, spec: FeatureSpec) -> Float32[np.ndarray, "frames mels"]:
