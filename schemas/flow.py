@@ -213,15 +213,18 @@ class FlowSpec:
         """
         return self.algorithm == "raft"
 
+    @property
+    def unread_options(self) -> set[str]:
+        """Fields that only other algorithms read."""
+        return {name for name, algorithm in _ALGORITHM_OF_OPTION.items() if algorithm != self.algorithm}
+
     def to_json(self) -> dict[str, Any]:
         """Return the fields that the algorithm reads.
 
         >>> FlowSpec(algorithm="tvl1").to_json()
         {'algorithm': 'tvl1', 'stride': 1, 'bound_px': 20.0, 'codec': 'jpeg', 'jpeg_quality': 95}
         """
-        used = [
-            item.name for item in fields(self) if _ALGORITHM_OF_OPTION.get(item.name, self.algorithm) == self.algorithm
-        ]
+        used = [item.name for item in fields(self) if item.name not in self.unread_options]
         if self.downscale == 1:
             used.remove("downscale")  # Formats 3 to 5 keep their fingerprints.
         if self.pairs is None:

@@ -11,12 +11,14 @@ from collections.abc import Collection, Mapping
 from dataclasses import asdict, dataclass, field, replace
 from typing import Any
 
-from gblend.config.settings import changed_settings, flatten_settings, setting_differences, to_flags
+from gblend.config.feature_differences import described_differences
+from gblend.config.settings import changed_settings, flatten_settings, to_flags
 from gblend.data.clip_index import resolve_modalities
 from gblend.data.clip_lengths import sample_lengths_s
 from gblend.data.embedding_source import EmbeddingSource, read_embedding_sources
 from gblend.errors import InputError
 from gblend.schemas import DatasetInfo, FeatureSpec, Task, TensorSpec
+from gblend.schemas.features import STORED_MODALITIES, StoredModality
 from gblend.schemas.heads import tasks_by_key
 from gblend.schemas.task import tasks_from_json
 from gblend.schemas.tensor import MOST_STEPS
@@ -167,36 +169,49 @@ def require_compatible(info: DatasetInfo, run: RunDatasetInfo, *, data: str) -> 
     _require_encoders(info, run, data)
     if curves := run.other_tone_mapping(run.modalities, info.features):
         logger.info(f"{data} and the run differ in the {curves[0]}; that matters only for HDR video")
-    for name in run.modalities:
-        if name in run.columns:
-            if name not in info.columns or not _fits(info.columns[name], run.columns[name]):
-                stored_shape = list(info.columns[name].shape) if name in info.columns else "another kind"
-                raise InputError(
-                    f"{data}: {name} is {stored_shape}, the run was trained on {list(run.columns[name].shape)}"
-                )
-            continue
-        # Formats differ only in files that older ones misread, so a run can be scored on data of another format.
-        run_features = replace(run.features, format_version=info.features.format_version)
-        stored, expected = (features.describe(name) for features in (info.features, run_features))  # pyright: ignore[reportArgumentType]
-        differences = setting_differences(stored, expected, places=("there", "in the run"))
-        if differences:
-            flags = " ".join(_flags_to_match(info.features, run_features, name))
+    for name in (name for name in run.modalities if name in run.columns):
+        if name not in info.columns or not _fits(info.columns[name], run.columns[name]):
+            stored_shape = list(info.columns[name].shape) if name in info.columns else "another kind"
             raise InputError(
-                f"{data} holds other {name} than the run was trained on ({'; '.join(differences)}); preprocess it with "
-                f"the run's settings, which are in its inputs.json{f': {flags}' if flags else ''}"
+                f"{data}: {name} is {stored_shape}, the run was trained on {list(run.columns[name].shape)}"
             )
+    _require_features(info.features, run, data)
 
 
-def _flags_to_match(stored: FeatureSpec, wanted: FeatureSpec, modality: Any) -> list[str]:
-    """Return the flags of `gblend preprocess` that a dataset lacks for a modality.
+def _require_features(stored: FeatureSpec, run: RunDatasetInfo, data: str) -> None:
+    """Raise one `InputError` for all modalities that were computed in another way, so that one repetition suffices."""
+    # Formats differ only in files that older ones misread, so a run can be scored on data of another format.
+    wanted = replace(run.features, format_version=stored.format_version)
+    differences = {
+        name: described_differences(stored.describe(name), wanted.describe(name), places=("there", "in the run"))
+        for name in STORED_MODALITIES
+        if name in run.modalities and name not in run.columns
+    }
+    if not (other := [name for name in differences if differences[name]]):
+        return
+    flags = to_flags({setting: value for name in other for setting, value in _changes(stored, wanted, name).items()})
+    settings = " ".join(flags) or "the settings in the run's inputs.json"
+    lines = dict.fromkeys(line for name in other for line in differences[name])
+    raise InputError(
+        f"preprocess with {settings} into another directory: {data} holds other {' and '.join(other)} than the run was "
+        f"trained on ({'; '.join(lines)})"
+    )
+
+
+def _changes(stored: FeatureSpec, wanted: FeatureSpec, modality: StoredModality) -> dict[str, Any]:
+    """Return the settings of `gblend preprocess` that a dataset lacks for a modality.
 
     >>> from gblend.schemas import FlowSpec
-    >>> _flags_to_match(FeatureSpec(), FeatureSpec(flow=FlowSpec(preset="fast")), "flow")
-    ['--flow.preset', 'fast']
+    >>> _changes(FeatureSpec(flow=FlowSpec(preset="fast")), FeatureSpec(flow=FlowSpec(algorithm="tvl1")), "flow")
+    {'flow.algorithm': 'tvl1'}
     """
     described = flatten_settings(stored.describe(modality)) | flatten_settings(wanted.describe(modality))
-    changed = changed_settings(asdict(stored), asdict(wanted))
-    return to_flags({name: v for name, v in changed.items() if name in described or name.startswith(f"{modality}.")})
+    unread = {f"flow.{name}" for name in wanted.flow.unread_options}
+    return {
+        name: value
+        for name, value in changed_settings(asdict(stored), asdict(wanted)).items()
+        if name not in unread and (name in described or name.startswith(f"{modality}."))
+    }
 
 
 def _require_encoders(info: DatasetInfo, run: RunDatasetInfo, data: str) -> None:

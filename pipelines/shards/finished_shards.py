@@ -16,6 +16,7 @@ import numpy as np
 import pyarrow as pa
 from jaxtyping import Bool, Int
 
+from gblend.config.feature_differences import described_differences
 from gblend.config.settings import setting_differences
 from gblend.pipelines.decoding.clip_types import AudioFile
 from gblend.pipelines.decoding.errors import OutsideRootError
@@ -126,7 +127,7 @@ def find_differences(done: ShardDone, features: FeatureSpec) -> list[str]:
     differences = setting_differences(done.sampling, features.describe_clips())
     for modality in features.modalities:
         if modality in done.specs:
-            changes = setting_differences(done.specs[modality], features.describe(modality))
+            changes = described_differences(done.specs[modality], features.describe(modality))
             differences += [change for change in changes if change not in differences]
     return differences
 

@@ -52,9 +52,45 @@ def test_vectors_must_have_as_many_numbers_but_series_from_files_may_have_other_
 def test_a_run_with_the_flow_of_an_earlier_release_names_the_flag_for_a_new_dataset():
     earlier = FeatureSpec(flow=FlowSpec(preset="fast"), format_version=9)
     run = RunDatasetInfo.of(replace(INFO, features=earlier), ("rgb", "flow"))
-    with pytest.raises(ValueError, match=r"holds other flow .*: --flow\.preset fast$"):
+    with pytest.raises(ValueError, match=r"^preprocess with --flow\.preset fast into .* holds other flow"):
         require_compatible(INFO, run, data="DATA")
     require_compatible(replace(INFO, features=FeatureSpec(flow=FlowSpec(preset="fast"))), run, data="DATA")
+
+
+@pytest.mark.parametrize(
+    ("stored", "trained", "flags", "differences"),
+    [
+        ({}, {"algorithm": "tvl1"}, "--flow.algorithm tvl1", "flow.algorithm: dis there, tvl1 in the run"),
+        (
+            {"preset": "medium"},
+            {"algorithm": "farneback", "stride": 2},
+            "--flow.algorithm farneback --flow.stride 2",
+            "flow.algorithm: dis there, farneback in the run; flow.stride: 1 there, 2 in the run",
+        ),
+        (
+            {"algorithm": "raft", "raft_weights_sha256": "0" * 64},
+            {"preset": "fast"},
+            "--flow.algorithm dis --flow.preset fast",
+            "flow.algorithm: raft there, dis in the run",
+        ),
+        ({"preset": "fast"}, {}, "--flow.preset auto", "flow.preset: fast there, auto in the run"),
+        ({"downscale": 2}, {}, "--flow.downscale 1", "flow.downscale: 2 there, 1 in the run"),
+    ],
+)
+def test_the_error_for_other_flow_begins_with_the_flags_and_names_no_value_that_follows_from_them(
+    stored, trained, flags, differences
+):
+    run = RunDatasetInfo.of(replace(INFO, features=FeatureSpec(flow=FlowSpec(**trained))), ("rgb", "flow"))
+    with pytest.raises(ValueError, match=f"^preprocess with {flags} into another directory") as caught:
+        require_compatible(replace(INFO, features=FeatureSpec(flow=FlowSpec(**stored))), run, data="DATA")
+    assert str(caught.value).endswith(f"DATA holds other flow than the run was trained on ({differences})")
+
+
+def test_one_error_has_the_flags_of_all_modalities():
+    run = RunDatasetInfo.of(INFO, ("rgb", "flow"))
+    other = FeatureSpec(rgb=RgbSpec(fps=8.0), flow=FlowSpec(algorithm="tvl1"))
+    with pytest.raises(ValueError, match=r"^preprocess with --rgb\.fps 15\.0 --flow\.algorithm dis .* rgb and flow"):
+        require_compatible(replace(INFO, features=other), run, data="DATA")
 
 
 def test_a_modality_that_the_run_does_not_read_may_differ():
