@@ -106,6 +106,24 @@ def test_keypad_videos_of_another_seed_are_refused_and_stay(tmp_path, capsys):
     assert video.read_bytes() == b"of another seed"
 
 
+@pytest.mark.parametrize(
+    ("model", "directory"),
+    [({"fused_projection": 0}, "ray-keypad-2"), (keypad_jobs.SETTINGS["model"], "ray-keypad")],
+)
+def test_only_the_keypad_demo_of_an_earlier_release_is_left_for_another_directory(model, directory, tmp_path, capsys):
+    files = {"ray-keypad/settings.json": json.dumps({"base_recipe": "small-cpu", "model": model})}
+    # These end the demo at its first video, with the directory in the error.
+    files |= {f"{name}/videos/train/0/train0.mov": "other" for name in ("ray-keypad", "ray-keypad-2")}
+    for name, content in files.items():
+        (tmp_path / name).parent.mkdir(parents=True, exist_ok=True)
+        (tmp_path / name).write_text(content)
+    assert main(["demo", "--keypad", "--out", str(tmp_path)]) == 1
+    logged = "".join(capsys.readouterr())
+    assert f"{tmp_path / directory}/videos/train/0/train0.mov is not a video of --seed 0" in logged
+    assert ("earlier release, so this one writes to ray-keypad-2" in logged) == (directory == "ray-keypad-2")
+    assert {str(path.relative_to(tmp_path)): path.read_text() for path in tmp_path.rglob("*.*")} == files
+
+
 def test_the_tutorial_has_the_commands_and_the_settings_of_the_demo():
     tutorial = (ROOT / "docs/tutorial.md").read_text()
     shown = commands_in("\n".join(re.findall(r"```sh\n(.*?)```", tutorial, flags=re.DOTALL)))

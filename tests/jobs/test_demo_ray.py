@@ -50,8 +50,8 @@ def make_frames(digit, rng):
     return (color + rng.integers(30, size=(keypad.FRAMES, keypad.SIDE_PX, keypad.SIDE_PX, 3))).astype(np.uint8)
 
 def make_audio(digit, rng):
-    beep = 0.3 * np.sin(2 * np.pi * 400 * 1.35**digit * keypad.TIME_S)
-    return rng.normal(beep, 0.01).astype(np.float32)[None]
+    tone = 0.3 * np.sin(2 * np.pi * 400 * 1.35**digit * keypad.TIME_S)
+    return rng.normal(tone, 0.01).astype(np.float32)[None]
 
 keypad.CLIPS = {"train": 100, "val": 30, "test": 30}
 keypad.make_frames = make_frames
@@ -101,6 +101,12 @@ def read_until(demo: subprocess.Popen[str], part: str) -> str:
     raise AssertionError(logged)
 
 
+def dashboard(logged: str) -> tuple[str, Path]:
+    """Its address, and the file with its token."""
+    address, token_file = re.search(r"dashboard.*: (\S+)\n.*: +(\S+)", logged).groups()
+    return address, Path(token_file)
+
+
 def submitted_jobs(address: str, token: str) -> list[tuple[str, str]]:
     request = urllib.request.Request(f"{address}/api/jobs/", headers={"Authorization": f"Bearer {token}"})
     with urllib.request.build_opener(urllib.request.ProxyHandler({})).open(request, timeout=60) as response:
@@ -129,42 +135,35 @@ def shown_commands(logged: str) -> list[list[str]]:
 
 @pytest.mark.slow
 @pytest.mark.timeout(1500)
-def test_four_submitted_jobs_train_a_model_and_ctrl_c_leaves_no_process(tmp_path):
-    out = tmp_path / "my demo"
+def test_four_submitted_jobs_train_a_model_and_leave_no_process(tmp_path):
     with socket.create_server(("127.0.0.1", 0)) as other_server:
-        with started_demo(SMALL_KEYPAD, out, other_server, "--keypad") as demo:
-            first = read_until(demo, "engine of predict")
-            demo.send_signal(signal.SIGSTOP)  # So it cannot end before Ctrl-C, however slow this test is.
-            address, token_file = re.search(r"dashboard.*: (\S+)\n.*: +(\S+)", first).groups()
-            commands, statuses = zip(*submitted_jobs(address, Path(token_file).read_text().strip()), strict=True)
+        with started_demo(SMALL_KEYPAD, tmp_path / "my demo", other_server, "--keypad", "--json") as demo:
+            logged = read_until(demo, "engine of predict")
+            demo.send_signal(signal.SIGSTOP)  # So its cluster stays, however slow this test is.
+            address, token_file = dashboard(logged)
+            commands, statuses = zip(*submitted_jobs(address, token_file.read_text().strip()), strict=True)
             assert [command.split()[1] for command in commands] == ["preprocess", "compare", "tune", "predict"]
             assert statuses[:3] == ("SUCCEEDED",) * 3
-            assert [*map(shlex.split, commands)] == shown_commands(first)
+            assert [*map(shlex.split, commands)] == shown_commands(logged)
             with pytest.raises(urllib.error.HTTPError, match="403"):
                 submitted_jobs(address, "another-token")
             hosts = listening_hosts(processes_in(tmp_path))
             assert {ipaddress.ip_address(host.removeprefix("::ffff:")).is_loopback for host in hosts} == {True}
-            os.killpg(demo.pid, signal.SIGINT)
             demo.send_signal(signal.SIGCONT)
-            assert demo.stdout.read().endswith("run the same command again to continue\n")
-            assert demo.wait() == 130
+            logged += demo.stdout.read()
+            assert demo.wait() == 0, logged
         assert psutil.wait_procs(processes_in(tmp_path), timeout=60)[1] == []
-        assert not Path(token_file).parent.exists()
-        for engine in ("preprocess: Ray Data", "train: Ray Train with 2", "tune: Ray Tune", "predict: Ray Data"):
-            assert f"engine of {engine}" in first
-
-        with started_demo(SMALL_KEYPAD, out, other_server, "--keypad", "--json") as demo:
-            second = demo.stdout.read()
-            assert demo.wait() == 0, second
-        assert psutil.wait_procs(processes_in(tmp_path), timeout=60)[1] == []
+        assert not token_file.parent.exists()
         assert select.select([other_server], [], [], 0)[0] == []
-    assert {*re.findall(r"engine of (\w+)", second)} == {"predict"}  # The other jobs have nothing left to do.
+    for engine in ("preprocess: Ray Data", "train: Ray Train with 2", "tune: Ray Tune", "predict: Ray Data"):
+        assert f"engine of {engine}" in logged
 
-    whole = first + second.partition("engine of predict")[2].partition("\n")[2]
-    assert len(whole.splitlines()) <= 90, whole
+    # A slower machine prints more lines of progress.
+    assert len([line for line in logged.splitlines() if not re.search(r"\d of \d+ branch epochs", line)]) <= 85, logged
     for noise in ("Grad strides", "constructor arguments", "streaming_executor", "WARNING", "holdout accuracy"):
-        assert noise not in whole
-    result = json.loads(second.splitlines()[-1])
+        assert noise not in logged
+    assert "no effect" not in logged
+    result = json.loads(logged.splitlines()[-1])
     assert "holdout accuracy" in Path(result["search"], "job.log").read_text()
     assert Path(result["result"]).is_file()
 
@@ -177,6 +176,27 @@ def test_four_submitted_jobs_train_a_model_and_ctrl_c_leaves_no_process(tmp_path
     predictions = pq.read_table(result["predictions"]).to_pylist()
     right = [row["label"] == Path(row["file"]).parent.name for row in predictions]
     assert (len(right), np.mean(right)) == (30, pytest.approx(scores["winner"]))
+
+
+@pytest.mark.release
+@pytest.mark.timeout(1500)
+def test_ctrl_c_leaves_no_process_and_a_second_start_repeats_no_finished_job(tmp_path):
+    out = tmp_path / "my demo"
+    with socket.create_server(("127.0.0.1", 0)) as other_server:
+        with started_demo(SMALL_KEYPAD, out, other_server, "--keypad") as demo:
+            _, token_file = dashboard(read_until(demo, "engine of predict"))
+            os.killpg(demo.pid, signal.SIGINT)
+            assert demo.stdout.read().endswith("run the same command again to continue\n")
+            assert demo.wait() == 130
+        assert psutil.wait_procs(processes_in(tmp_path), timeout=60)[1] == []
+        assert not token_file.parent.exists()
+        with started_demo(SMALL_KEYPAD, out, other_server, "--keypad", "--json") as demo:
+            logged = demo.stdout.read()
+            assert demo.wait() == 0, logged
+    assert {*re.findall(r"engine of (\w+)", logged)} == {"predict"}
+    result = json.loads(logged.splitlines()[-1])
+    assert Path(result["search"]).parent == out / "ray-keypad"
+    assert pq.read_table(result["predictions"]).num_rows == 30
 
 
 @pytest.mark.release
