@@ -113,7 +113,7 @@ class Conclusion:
                     f"The winner is that of the finished race, which trial {newcomers[0]} has not entered. The same "
                     "command without --no-retrain repeats the race with it."
                 )
-        elif search.starts_from_recipe and (choice := choose(search, self.trials)) is not None:
+        elif search.starts_from_recipe and (choice := choose(search, self.trials, earlier=selection.choice)):
             selection = _required(select(self.trials, None, starts_from_recipe=True, choice=choice), self.trials)
         write_schedules(self.prepared, selection, self._details | self._finished_mark)
         if not final_runs(search.out, selection.winner):

@@ -5,6 +5,7 @@ import inspect
 import os
 from collections.abc import Mapping
 from dataclasses import fields, is_dataclass, replace
+from operator import attrgetter
 from typing import Any, TypeVar
 
 import numpy as np
@@ -81,6 +82,22 @@ def setting_names(config: Any, prefix: str = "") -> list[str]:
     for field in fields(config):
         value = getattr(config, field.name)
         names += setting_names(value, f"{prefix}{field.name}.") if is_dataclass(value) else [f"{prefix}{field.name}"]
+    return names
+
+
+def dotted_names(config: Any, settings: Settings) -> list[str]:
+    """Return the dotted names of settings that may be nested. A dictionary that is a setting's value stays whole.
+
+    >>> from gblend.config import TrainConfig
+    >>> dotted_names(TrainConfig(name="doc"), {"epochs": 3, "model.encoders": {"other": {"pose": "my:Encoder"}}})
+    ['epochs', 'model.encoders.other']
+    """
+    names = []
+    for name, value in settings.items():
+        if isinstance(value, Mapping) and is_dataclass(section := attrgetter(name)(config)):
+            names += [f"{name}.{inner}" for inner in dotted_names(section, value)]
+        else:
+            names.append(name)
     return names
 
 

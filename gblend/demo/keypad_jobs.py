@@ -151,12 +151,15 @@ def read_search(search: str) -> SearchScores:
         raise JobError(f"{search} has a winner that the demo has not scored; delete it, and run the demo again")
     table = models.tables[0]
     scores = {row.method: table.score(row) for row in table.rows}
+    recipe_row = WINNER if selection.keeps_recipe else UNSEARCHED
+    if recipe_row not in scores:
+        raise JobError(f"{search} lacks the run of trial {RECIPE_TRIAL}; delete the search, and run the demo again")
     recipe = selection.baseline.point
     return SearchScores(
         winner=selection.winner,
         winner_changes={name: value for name, value in selection.winner.point.items() if value != recipe.get(name)},
         winner_score=scores[WINNER],
-        recipe_score=scores[WINNER if selection.keeps_recipe else UNSEARCHED],
+        recipe_score=scores[recipe_row],
     )
 
 

@@ -9,14 +9,17 @@ from dataclasses import dataclass, replace
 from operator import attrgetter
 from typing import Literal
 
+from gblend.errors import InputError
 from gblend.results.differences import Difference, Differences, scores_by, with_predictors
 from gblend.results.paired_interval import ROUNDING
 from gblend.results.stored_predictions import StoredPredictions
 from gblend.runs.finished_runs import FinishedRun, read_run
+from gblend.schemas.run import RESULT_FILE
 from gblend.search.race import RECIPE_TRIAL
 from gblend.search.search_config import Search
 from gblend.search.trial_files import RUN_DIRECTORY
 from gblend.search.trial_results import Trial, best_trial, ranked_trials
+from gblend.storage.files import exists
 
 
 @dataclass(frozen=True, kw_only=True, slots=True)
@@ -49,8 +52,11 @@ class Choice:
         return self.best if self.lead > self.standard_error + ROUNDING else RECIPE_TRIAL
 
 
-def choose(search: Search, trials: Sequence[Trial]) -> Choice | None:
-    """Compare the best finished trial with the recipe's. None if no trial has finished."""
+def choose(search: Search, trials: Sequence[Trial], *, earlier: Choice | None = None) -> Choice | None:
+    """Compare the best finished trial with the recipe's. None if no trial has finished.
+
+    An ``earlier`` choice between the same two trials stands if the user has deleted the loser's run since.
+    """
     if (best := best_trial(trials)) is None:
         return None
     if (baseline := recipe_trial(trials)) is None:
@@ -58,6 +64,13 @@ def choose(search: Search, trials: Sequence[Trial]) -> Choice | None:
         return Choice(best=best.number, baseline="failed" if has_failed else "unfinished")
     if best.objective <= baseline.objective:  # Of equal trials, `best_trial` is the cheapest.
         return Choice(best=RECIPE_TRIAL)
+    if deleted := [trial for trial in (baseline, best) if not has_run(trial)]:
+        if earlier is not None and (earlier.best, earlier.baseline) == (best.number, "finished"):
+            return earlier
+        raise InputError(
+            f"trial {best.number} cannot be compared with trial {RECIPE_TRIAL}, because {deleted[0].directory}/"
+            f"{RUN_DIRECTORY} is missing; restore it, or leave out --no-retrain, so that a race chooses the winner"
+        )
     if (difference := _difference(search, best, baseline)) is None:
         return Choice(best=best.number)
     # An error over single clips would be too small, if they come in groups.
@@ -68,6 +81,11 @@ def choose(search: Search, trials: Sequence[Trial]) -> Choice | None:
 def recipe_trial(trials: Sequence[Trial]) -> Trial | None:
     """Return the first trial if it has finished with a score."""
     return next((trial for trial in ranked_trials(trials) if trial.number == RECIPE_TRIAL), None)
+
+
+def has_run(trial: Trial) -> bool:
+    """Whether the run of a finished trial is still there. Users delete those of the losers to save space."""
+    return exists(f"{trial.directory}/{RUN_DIRECTORY}/{RESULT_FILE}")
 
 
 def read_trial_run(trial: Trial, *, row: str) -> FinishedRun:

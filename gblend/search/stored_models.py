@@ -22,7 +22,7 @@ from gblend.results.text_format import decimal, with_interval
 from gblend.results.views import with_scores
 from gblend.runs.evaluation_files import clip_scores_path, read_evaluation
 from gblend.runs.identity.run_files import delete_ray_directories
-from gblend.search.choice import read_trial_run
+from gblend.search.choice import has_run, read_trial_run
 from gblend.search.final_comparison import UNSEARCHED, WINNER
 from gblend.search.point_text import method_text
 from gblend.search.search_config import Search
@@ -71,7 +71,7 @@ def read_final(out: str, selection: Selection | None) -> FinalResult | None:
 
 def _rows(selection: Selection) -> dict[str, Trial]:
     """Return the trials to score, by the names that the same rows have in a final comparison."""
-    if selection.baseline in (None, selection.winner):
+    if selection.baseline is None or selection.baseline == selection.winner or not has_run(selection.baseline):
         return {WINNER: selection.winner}
     return {WINNER: selection.winner, UNSEARCHED: selection.baseline}
 

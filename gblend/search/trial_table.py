@@ -4,6 +4,7 @@ import math
 from collections.abc import Sequence
 
 from gblend.config import TrainConfig
+from gblend.config.dotted_names import dotted_names
 from gblend.config.settings import config_at, setting_of
 from gblend.methods import find_method
 from gblend.methods.planning import METHOD_SETTINGS
@@ -59,7 +60,8 @@ def _varying_settings(trials: Sequence[Trial], recipe: TrainConfig) -> dict[str,
     """Return the cells of each setting that varies, by trial. A setting that changes in a run has its last value."""
     configs = {trial.number: trial.trial_config.config(recipe) for trial in trials}
     configs = {number: config_at(config, config.epochs) for number, config in configs.items()}
-    names = dict.fromkeys(name for trial in trials for name in trial.trial_config.settings if name != "later")
+    given = (name for trial in trials for name in dotted_names(recipe, trial.trial_config.settings))
+    names = dict.fromkeys(name for name in given if name != "later")
     columns = {}
     for name in names:
         values = {number: setting_of(config, name) for number, config in configs.items()}

@@ -97,6 +97,34 @@ def test_the_search_counts_as_finished_wherever_it_is_used(first, tmp_path):
     assert (result.best_method, result.trials["method"].to_pylist()) == ("tracked", ["online", "tracked", "tracked"])
 
 
+@pytest.mark.parametrize("is_scored", [True, False])
+def test_the_winner_and_the_report_need_no_run_of_a_loser(tune, tmp_path, is_scored):
+    out = tmp_path / "out"
+    choice = read_about(str(out))["choice"]
+    for name in ("trials/0000/run", "trials/0001/run", *["scores"] * (not is_scored)):
+        shutil.rmtree(out / name)
+    result = tune(retrain=False)
+    assert read_about(result.path)["choice"] == choice
+    assert result.best_run.path == f"{out}/trials/0002/run"
+    assert [row["method"] for row in result.to_json()["test"][0]["rows"]] == ["found"]
+    assert main(["report", str(out), "--out", f"{tmp_path}/page.html"]) == 0
+    page = (tmp_path / "page.html").read_text()
+    assert "trial 2: probe-free (winner)" in page
+    assert "no final score" not in page
+
+
+def nested_space(draw, config, heads):
+    return gb.TrialConfig(method="equal", settings={"optim": {"learning_rate": draw.choice("rate", (1e-4, 0.01))}})
+
+
+def test_a_space_may_give_its_settings_nested(first, tmp_path, monkeypatch, lines):
+    train_trials_here(monkeypatch, seconds=TRIAL_S)
+    config = CONFIG.with_settings({"optim.learning_rate": gb.recipes.features().optim.learning_rate})
+    result = gb.tune(first[0], config, space=nested_space, num_samples=2, retrain=False, out=tmp_path / "out")
+    assert json.loads(Path(result, "best.json").read_text())["settings"]["optim"] == {"learning_rate": 0.01}
+    assert re.search(r"method +learning_rate .*\n.*\n\d +equal +0\.01 .*\n\d +equal +0\.0001 ", "\n".join(lines))
+
+
 def test_without_the_flag_the_race_follows_and_the_flag_does_not_undo_it(tune, tmp_path, lines):
     trials = trained_runs(tmp_path / "out")
     shown_by_demo = read_search(f"{tmp_path}/out")
