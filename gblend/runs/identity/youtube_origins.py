@@ -19,6 +19,12 @@ YOUTUBE_CLIP = re.compile(r"Y?([A-Za-z0-9_-]{11})_(\d+(?:\.\d+)?)(?:_\d+(?:\.\d+
 WORDS = re.compile(r"[a-z]+(?:_[a-z0-9]+)+")
 """Matches the stem of numbered files such as ``audio_clips_1.wav``. Hardly any YouTube id looks like that."""
 
+ONE_WORD = re.compile(r"[A-Z]?[a-z]+|[A-Z]+")
+"""Matches the stem of numbered files such as ``measurement_001.wav``, and about one in seven thousand YouTube ids."""
+
+OFFICIAL_SPAN = re.compile(r"_\d{6}_\d{6}(?:\.|$)")
+"""Matches the start and the end in the names of Kinetics, which tell an id from a word."""
+
 YOUTUBE_VIDEO = re.compile(r"Y?([A-Za-z0-9_-]{11})(?:\.[A-Za-z]\w*)?")
 """Matches the name of a whole video."""
 
@@ -41,6 +47,8 @@ def named_origin(uri: str) -> str:
         return ""
     video, digits = match.groups()
     if len(digits) <= 3 and WORDS.fullmatch(video):
+        return ""
+    if ONE_WORD.fullmatch(video) and not OFFICIAL_SPAN.search(match.string):
         return ""
     start = float(digits)
     # Some copies count milliseconds. The official names count seconds, with leading zeros.

@@ -56,6 +56,23 @@ def test_a_name_gives_a_note_and_never_counts_as_trained_on(tmp_path, name, is_n
     assert not leaks.is_seen.any()
 
 
+@pytest.mark.parametrize(
+    ("name", "is_noted"),
+    [
+        ("measurement_001.wav", False),
+        ("Participant_01_02.mp4", False),
+        ("MEASUREMENT_000030.wav", False),
+        ("measurEment_001.wav", True),
+        ("abcdefghijk_000030_000040.mp4", True),
+    ],
+)
+def test_a_word_of_eleven_letters_is_no_id_unless_it_has_the_span_of_kinetics(name, is_noted):
+    seen = seen_clips.seen_files({f"train/{name}": Digest.parse("1f")})
+    uri = f"test/{name}"
+    scored = seen_clips.ScoredClips(clip_ids=[uri], uris=[uri], digests={uri: Digest.parse("9f")})
+    assert seen.match(scored).same_origin.tolist() == [is_noted]
+
+
 def test_a_run_that_stored_only_names_recognizes_the_same_name():
     name = f"{VIDEO}_000030_000040.mp4"
     former = seen_clips.SeenClips(stores=[""], keys=seen_clips._keys("name ", [name]))
