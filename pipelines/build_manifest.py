@@ -14,7 +14,7 @@ from gblend.errors import InputError
 from gblend.pipelines.annotations import Annotations, BadRow, BadRows
 from gblend.pipelines.annotations.audio_files import pair_audio
 from gblend.pipelines.annotations.class_names import class_notes
-from gblend.pipelines.annotations.columns import fill_missing, make_clip_ids, release_memory, to_array
+from gblend.pipelines.annotations.columns import fill_missing, make_clip_ids, release_memory, to_array, to_mask
 from gblend.pipelines.annotations.files import (
     are_audio,
     are_clips,
@@ -47,9 +47,12 @@ class ConflictingRowsError(InputError):
 
 
 def find_conflicts(
-    annotations: Annotations, uri: Any, clip_id: Any, repeats: np.ndarray, firsts: np.ndarray
+    annotations: Annotations, uri: Any, clip_id: Any, repeats: np.ndarray, firsts: np.ndarray, *, is_public: bool
 ) -> dict[int, BadRow]:
-    """Find rows that share their clip id with an earlier row but have other contents, which would be lost silently."""
+    """Find rows that share their clip id with an earlier row but have other contents, which would be lost silently.
+
+    A public dataset may have a table with and without its labels, and the second loses nothing.
+    """
     table = annotations.table
     conflicts: dict[int, BadRow] = {}
     compared = [name for name in FIELDS if name not in ("name", "clip_id", "source", "line")]
@@ -63,7 +66,7 @@ def find_conflicts(
         for position, first, repeat in zip(
             repeats.tolist(), first_cells.to_pylist(), repeat_cells.to_pylist(), strict=True
         ):
-            if first == repeat or position in conflicts:
+            if first == repeat or position in conflicts or (is_public and name in tasks and repeat is None):
                 continue
             first, repeat = (_with_class_names(value, tasks.get(name)) for value in (first, repeat))
             conflicts[position] = annotations.bad_row(
@@ -75,6 +78,20 @@ def find_conflicts(
     return dict(sorted(conflicts.items()))
 
 
+def labelled_first(annotations: Annotations, repeats: np.ndarray, firsts: np.ndarray) -> tuple[np.ndarray, np.ndarray]:
+    """Return the result of `repeated_rows`, in which the first row of a clip that has a label counts as its first."""
+    has_label = np.zeros(annotations.table.num_rows, bool)
+    for task in annotations.tasks:
+        has_label |= to_mask(pc.is_valid(annotations.table[task.column]))
+    candidates = np.flatnonzero(has_label[repeats] & ~has_label[firsts])
+    unlabelled, earliest = np.unique(firsts[candidates], return_index=True)
+    labelled = repeats[candidates[earliest]]
+    swapped = np.arange(len(has_label))
+    swapped[unlabelled] = labelled
+    swapped[labelled] = unlabelled
+    return swapped[repeats], swapped[firsts]
+
+
 def find_contested(
     annotations: Annotations, clip_id: Any, repeats: np.ndarray, firsts: np.ndarray
 ) -> dict[int, BadRow]:
@@ -82,7 +99,8 @@ def find_contested(
     differs = np.zeros(len(repeats), bool)
     for task in annotations.tasks:
         first_cells, repeat_cells = (annotations.table[task.column].take(at).to_pylist() for at in (firsts, repeats))
-        differs |= np.array([first != repeat for first, repeat in zip(first_cells, repeat_cells, strict=True)], bool)
+        pairs = zip(first_cells, repeat_cells, strict=True)
+        differs |= np.array([None not in (first, repeat) and first != repeat for first, repeat in pairs], bool)
     positions = np.union1d(firsts[differs], repeats[np.isin(firsts, firsts[differs])]).tolist()
     return {
         at: annotations.bad_row(at, f"another row gives {clip_id[at].as_py()!r} another label, so both are left out")
@@ -165,10 +183,13 @@ def build_manifest(
     clip_id = fill_missing(to_array(table["clip_id"]), make_clip_ids(uri, table["start_s"], table["end_s"]))
     repeats, firsts = repeated_rows(clip_id)
     release_memory()
-    contested = find_contested(annotations, clip_id, repeats, firsts) if is_public else {}
+    contested = {}
+    if is_public and len(repeats):
+        repeats, firsts = labelled_first(annotations, repeats, firsts)
+        contested = find_contested(annotations, clip_id, repeats, firsts)
     is_settled = ~np.isin(repeats, [*contested])
     repeats, firsts = repeats[is_settled], firsts[is_settled]
-    conflicts = find_conflicts(annotations, uri, clip_id, repeats, firsts)
+    conflicts = find_conflicts(annotations, uri, clip_id, repeats, firsts, is_public=is_public)
     if conflicts and bad_rows == "refuse":
         raise ConflictingRowsError(str(next(iter(conflicts.values()))))
     unique = np.ones(table.num_rows, bool)

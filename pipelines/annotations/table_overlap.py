@@ -39,12 +39,30 @@ def rows_to_leave_out(keys: Any, splits: Any) -> np.ndarray | None:
     return None if is_shared[~in_train].all() else of_val | (is_shared & ~in_train)
 
 
+def is_part_of_val(clips: Annotations, is_own: Any) -> bool:
+    """Whether other rows put all the clips of some rows into val."""
+    keys = _keys(clips, _spans(clips))
+    own = to_mask(is_own)
+    in_val = to_mask(pc.equal(clips.table["split"], "val")) & ~own
+    return bool(to_mask(pc.is_in(keys.filter(own), keys.filter(in_val))).all())
+
+
+def _spans(clips: Annotations) -> Any:
+    """Return the file, the start and the end of each row as one text."""
+    paths = without_root(to_plain_paths(to_array(clips.table["name"])), clips.root)
+    return make_clip_ids(paths, clips.table["start_s"], clips.table["end_s"])
+
+
+def _keys(clips: Annotations, spans: Any) -> Any:
+    """Return a text for each row, which is equal for the rows of one clip."""
+    return pc.binary_join_element_wise(spans, pc.fill_null(to_array(clips.table["clip_id"]), ""), "\n")
+
+
 def without_repeated_clips(clips: Annotations, *, bad_rows: BadRows) -> Annotations:
     """Leave out the rows that repeat a clip of another split, with a warning for each table that loses some."""
     table = clips.table
-    paths = without_root(to_plain_paths(to_array(table["name"])), clips.root)
-    spans = make_clip_ids(paths, table["start_s"], table["end_s"])
-    keys = pc.binary_join_element_wise(spans, pc.fill_null(to_array(table["clip_id"]), ""), "\n")
+    spans = _spans(clips)
+    keys = _keys(clips, spans)
     is_left_out = rows_to_leave_out(keys, table["split"])
     if is_left_out is None or not is_left_out.any():
         return clips

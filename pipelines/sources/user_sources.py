@@ -24,7 +24,7 @@ from gblend.pipelines.annotations.match_files import find_paths
 from gblend.pipelines.annotations.mixed_tables import distinct_tables, mixed_table_notes
 from gblend.pipelines.annotations.notes import WarningNote
 from gblend.pipelines.annotations.table import OWN_PREFIX, Annotations, draw_all_splits
-from gblend.pipelines.annotations.table_overlap import without_repeated_clips
+from gblend.pipelines.annotations.table_overlap import is_part_of_val, without_repeated_clips
 from gblend.pipelines.annotations.table_splits import roles_of_tables
 from gblend.pipelines.annotations.text_beside import add_texts_beside
 from gblend.pipelines.manifest import earlier_manifest
@@ -86,7 +86,8 @@ def _csv(
 def _place_eval_tables(clips: Annotations, flags: SpanFlags) -> Annotations:
     """Warn if ``eval.csv`` joins ``test.csv``, and keep it where an existing manifest has it.
 
-    Beside a test table, 0.10.0 always made it test, and 0.11.0 always val.
+    Beside a test table, 0.10.0 always made it test, and 0.11.0 always val. A copy of val stays val: in test, it would
+    take all clips from val.
     """
     roles = dict(zip(clips.sources, roles_of_tables(clips.sources), strict=True))
     tests = [path for path, role in roles.items() if role == "test"]
@@ -98,17 +99,20 @@ def _place_eval_tables(clips: Annotations, flags: SpanFlags) -> Annotations:
     notes = []
     joined = []
     for path in tables:
-        named = clips.named_splits[path]
         is_own = pc.equal(table["source"], clips.sources.index(path))
+        named = "val" if is_part_of_val(clips, is_own) else clips.named_splits[path]
+        split = named
         kept = "" if earlier is None else _earlier_split(clips, is_own, earlier)
         if kept in ("val", "test") and kept != named:
-            splits = pc.if_else(is_own, kept, table["split"])
-            table = table.set_column(table.column_names.index("split"), "split", splits)
+            split = kept
             notes.append(
                 f"The table {path} stays a part of {kept}, where --out has it. With a new --out, it is {named}."
             )
         elif named == "test":
             joined.append(path)
+        if split != clips.named_splits[path]:
+            splits = pc.if_else(is_own, split, table["split"])
+            table = table.set_column(table.column_names.index("split"), "split", splits)
     if joined:
         notes.append(
             f"The tables {shorten(tests)} and {shorten(joined)} together are test, because other clips are val. To "

@@ -176,6 +176,20 @@ def test_also_if_val_has_all_its_clips(rows):
     assert again.table["split"] == before.table["split"]
 
 
+@pytest.mark.parametrize("rows", [10, 4])
+def test_an_eval_table_that_copies_val_stays_val_unless_an_existing_directory_has_it_in_test(rows):
+    tables = [*write_tables("train.csv", "val.csv", "test.csv"), "eval.csv"]
+    pd.read_csv("val.csv")[:rows].to_csv("eval.csv", index=False)
+    manifest = gb.Manifest.from_table(tables, videos="media")
+    assert splits_by_table(manifest) == {"train.csv": {"train"}, "val.csv": {"val"}, "test.csv": {"test"}}
+    assert (manifest.table.num_rows, manifest.report.warnings) == (30, [])
+    former = ["train"] * 10 + ["test"] * rows + ["val"] * (10 - rows) + ["test"] * 10
+    together = pd.concat(map(pd.read_csv, tables[:3])).assign(split=former)
+    before = gb.Manifest.from_table(together, videos="media", out="clips.parquet").to_pandas()
+    again = gb.Manifest.from_table(tables, videos="media", out="clips.parquet").to_pandas()
+    assert again.set_index("uri")["split"].to_dict() == before.set_index("uri")["split"].to_dict()
+
+
 @pytest.mark.parametrize("split", ["val", "test"])
 def test_also_if_it_has_other_segments_of_their_files(split):
     tables = write_tables("train.csv", "val.csv", "test.csv", start=0.0, end=1.0)

@@ -24,13 +24,13 @@ def here(tmp_path, monkeypatch):
     (tmp_path / "val.csv").write_text("\n".join(["label,youtube_id,time_start,time_end,split", *lines]))
 
 
-def make_manifest(tmp_path, name, *flags):
+def make_manifest(tmp_path, name, *flags, tables=("val.csv",)):
     for label, video, start_s in ROWS:
         file = tmp_path / "videos" / label / name.format(video=video, start_s=start_s, end_s=start_s + 10)
         file.parent.mkdir(parents=True, exist_ok=True)
         file.touch()
-    command = "manifest kinetics --videos videos --annotations val.csv --out clips.parquet"
-    assert main([*command.split(), *flags]) == 0
+    command = "manifest kinetics --videos videos --out clips.parquet --annotations"
+    assert main([*command.split(), *tables, *flags]) == 0
     return pd.read_parquet("clips.parquet")["uri"].tolist(), json.loads((tmp_path / "clips.report.json").read_text())
 
 
@@ -40,6 +40,17 @@ def test_all_rows_of_a_contested_file_are_left_out_and_listed(tmp_path, flags):
     assert files == ["piano/aaaaaaaaaaa.mp4", "keyboard/bbbbbbbbbbb.mp4"]
     assert [row["line"] for row in report["bad"]] == [5, 6, 7]
     assert (report["annotated"], report["found"], report["duplicates"]) == (6, 2, ["piano/aaaaaaaaaaa.mp4"])
+
+
+@pytest.mark.parametrize("flags", [(), ("--bad-rows", "report")])
+@pytest.mark.parametrize("tables", [("test.csv", "unlabelled.csv"), ("unlabelled.csv", "test.csv")])
+def test_a_row_without_a_label_contests_none_and_hides_no_contest(tmp_path, tables, flags):
+    rows = pd.read_csv("val.csv").assign(split="test")
+    rows.to_csv("test.csv", index=False)
+    rows.drop(columns="label").to_csv("unlabelled.csv", index=False)
+    files, _ = make_manifest(tmp_path, "{video}.mp4", *flags, tables=tables)
+    assert files == ["piano/aaaaaaaaaaa.mp4", "keyboard/bbbbbbbbbbb.mp4"]
+    assert pd.read_parquet("clips.parquet").filter(like="label").squeeze().tolist() == [1, 0]
 
 
 def test_segments_with_files_of_their_own_stay(tmp_path):
