@@ -7,7 +7,7 @@ from functools import cache, partial
 from typing import Any, get_args
 
 from gblend.api.settings.gpus import with_gpu_resources
-from gblend.api.settings.resolve import hardware_of_run, resolve_compute, resolve_settings, warn_of_unknown_base
+from gblend.api.settings.resolve import hardware_of_run, resolve_compute, resolve_settings, warn_of_slips
 from gblend.api.settings.unused_warnings import warn_of_unused_in_search
 from gblend.config import BlendConfig, ComputeConfig, TrainConfig
 from gblend.config.custom_code import name_of, require_importable
@@ -153,7 +153,7 @@ def _changed_recipe(config: Recipe, recipe: Recipe | None, compute: ComputeConfi
         return config
     given = load_recipe(config)
     stored = stored_recipe(config)
-    warn_of_unknown_base(stored)
+    warn_of_slips(stored)
     changed = ChangedRecipe.between(recipe_to_tune(given) if recipe is None else load_recipe(recipe), given)
     if of_run := hardware_of_run(stored, compute):
         changes = {name: value for name, value in changed.changes.items() if name not in of_run}

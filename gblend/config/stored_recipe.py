@@ -5,11 +5,12 @@ from collections.abc import Callable, Mapping
 from dataclasses import dataclass
 
 from gblend.config.settings import flatten_settings
+from gblend.config.settings_file import SettingsFile, read_settings_file
 from gblend.config.train_config import TrainConfig
 from gblend.config.versions import BASE_RECIPE, VERSION, VERSION_KEY, rules_to_repeat, upgrade_settings
 from gblend.errors import InputError
 from gblend.schemas.checks import require
-from gblend.schemas.run import CONFIG_FILE
+from gblend.schemas.run import CONFIG_FILE, HISTORY_FILE, INPUTS_FILE
 from gblend.storage.documents import read_object
 from gblend.storage.files import exists
 from gblend.storage.paths import absolute
@@ -32,6 +33,8 @@ class StoredRecipe:
     seed: int | None
     is_of_run: bool = False
     """Whether a run has written the file, or its original."""
+    repeated_keys: tuple[str, ...] = ()
+    """Those of `SettingsFile`."""
 
     def __call__(self) -> TrainConfig:
         """Return the configuration."""
@@ -53,7 +56,8 @@ def read_recipe(path: str, recipes: Mapping[str, Callable[[], TrainConfig]]) -> 
     file = absolute(path) if path.endswith(".json") else f"{absolute(path)}/{CONFIG_FILE}"
     if not exists(file):
         raise InputError(f"there is no recipe {file}; give a run directory, or its {CONFIG_FILE}")
-    stored = read_object(file)
+    content = SettingsFile(values=read_object(file)) if _is_in_run(file) else read_settings_file(file)
+    stored = content.values
     try:
         require(isinstance(stored.get("blend", {}), dict), "blend", "a section of settings", repr(stored.get("blend")))
         # Only files of earlier releases lack a version and have a fingerprint.
@@ -73,6 +77,13 @@ def read_recipe(path: str, recipes: Mapping[str, Callable[[], TrainConfig]]) -> 
             method=method,
             seed=seed,
             is_of_run=is_of_run,
+            repeated_keys=content.repeated_keys,
         )
     except InputError as error:
         raise InputError(f"{file}: {error}") from None
+
+
+def _is_in_run(file: str) -> bool:
+    """Whether a file is the one that gblend has written into a run directory. A copy of it is the user's."""
+    directory, _, name = file.rpartition("/")
+    return name == CONFIG_FILE and any(exists(f"{directory}/{other}") for other in (INPUTS_FILE, HISTORY_FILE))

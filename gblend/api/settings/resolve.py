@@ -127,7 +127,7 @@ def resolve_settings(
     begun = started_settings(out, has_multi_label=has_multi_label)
     traced = traced.set({Origin.USER: {"init": path_text(init)}}) if init else traced
     stored = stored_recipe(recipe)
-    warn_of_unknown_base(stored)
+    warn_of_slips(stored)
     of_run = hardware_of_run(stored, compute)
     traced = traced.reopen(name for name in of_run if traced.origin(name) is Origin.RECIPE)
     if stored and traced.origin("init") is not Origin.USER:
@@ -279,9 +279,16 @@ def _folds(data: str, info: DatasetInfo, config: TrainConfig, column: str) -> tu
     return tuple(f"{column}={name}" for name in folds.clips)
 
 
-def warn_of_unknown_base(stored: StoredRecipe | None) -> None:
-    """Log a note if a hand-written file of settings builds on no recipe, which is mostly a slip."""
-    if stored is None or stored.is_of_run or stored.config.base_recipe in RECIPES:
+def warn_of_slips(stored: StoredRecipe | None) -> None:
+    """Log a warning if a hand-written file of settings repeats a key, and a note if it builds on no recipe."""
+    if stored is None:
+        return
+    for key in stored.repeated_keys:
+        logger.warning(
+            f"warning: the file of settings has the key {key!r} more than once, and only the last one counts; write it "
+            "once, with all its settings"
+        )
+    if stored.is_of_run or stored.config.base_recipe in RECIPES:
         return
     base = stored.config.base_recipe
     problem = f"has base_recipe {base!r}, which is no recipe" if base else "has no base_recipe"
