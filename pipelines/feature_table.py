@@ -25,7 +25,14 @@ from gblend.pipelines.annotations.files import MEDIA_INSIDE
 from gblend.pipelines.annotations.table_files import TableFile, open_table, to_text
 from gblend.pipelines.decoding.clip_types import DecodeLimits
 from gblend.pipelines.decoding.errors import DecodeError, MissingFileError, TooLargeError, UnreadableError
-from gblend.pipelines.tensor_files import PART_BYTES, CheckedClips, TensorColumn, modality_name, other_form_text
+from gblend.pipelines.tensor_files import (
+    PART_BYTES,
+    CheckedClips,
+    TensorColumn,
+    modality_name,
+    non_finite_text,
+    other_form_text,
+)
 from gblend.schemas.tables import pc
 from gblend.schemas.tensor import TensorForm
 from gblend.storage.files import Store, one_line_no_space, with_retries
@@ -33,7 +40,7 @@ from gblend.storage.patterns import expand_pattern
 from gblend.storage.scratch import process_scratch
 from gblend.storage.table_parts import parquet_parts
 
-NUMBER = r"^[+-]?(\d+\.?\d*|\.\d+)([eE][+-]?\d+)?$"
+NUMBER = r"^([+-]?(\d+\.?\d*|\.\d+)([eE][+-]?\d+)?|-?[iI]nf(inity)?)$"
 """Matches a number in a text file."""
 
 DECIMAL_COMMA = r"^([+-]?\d*),(\d+([eE][+-]?\d+)?)$"
@@ -117,8 +124,8 @@ def _to_float32(column: Any) -> Float32[np.ndarray, " numbers"]:
 def _parse_numbers(cells: Any) -> Any:
     """Return text as float64; null where it is no number.
 
-    >>> _parse_numbers(pa.array(["-0,25", "1.5e1", "1,2,3"])).to_pylist()
-    [-0.25, 15.0, None]
+    >>> _parse_numbers(pa.array(["-0,25", "1.5e1", "1,2,3", "-Infinity"])).to_pylist()
+    [-0.25, 15.0, None, -inf]
     """
     cells = pc.replace_substring_regex(cells, DECIMAL_COMMA, r"\1.\2")
     return pc.if_else(pc.match_substring_regex(cells, NUMBER), cells, None).cast(pa.float64())
@@ -328,7 +335,8 @@ class _Values:
             elif form is not None and other[at]:
                 yield at, other_form_text(repr(column), tuple(self._shape_of_row[rows[at]].tolist()), self._example)
             else:
-                yield at, f"{column!r} has a value that is missing, no number or not finite in single precision"
+                tensor = self.take(rows[at : at + 1]).reshape(self._shape_of_row[rows[at]])
+                yield at, non_finite_text(repr(column), tensor)
 
     def take(self, rows: np.ndarray) -> Float32[np.ndarray, " numbers"]:
         """Return the numbers of rows, one after another."""

@@ -119,6 +119,21 @@ class TensorFiles:
             yield slice(position, position + 1), {name: TensorColumn.of([each]) for name, each in tensors.items()}
 
 
+def non_finite_text(name: str, tensor: np.ndarray) -> str:
+    """Describe the first value of a tensor that is not finite, and what to do.
+
+    >>> non_finite_text("a", np.array([[0, 1], [2, -np.inf]])).partition(";")[0]
+    'a is not finite in single precision at index [1, 1] (counted from 0), where it is -inf'
+    """
+    index = np.argwhere(~np.isfinite(tensor))[0].tolist()
+    value = float(tensor[*index])
+    found = "missing, NaN or no number" if np.isnan(value) else value
+    return (
+        f"{name} is not finite in single precision at index {index} (counted from 0), where it is {found}; replace "
+        "such values with a finite number, or remove this feature from all clips"
+    )
+
+
 def other_form_text(name: str, shape: tuple[int, ...], other: tuple[int, ...]) -> str:
     """Describe how the tensors of two clips differ, and whether their axes are probably in another order.
 
@@ -224,5 +239,5 @@ def to_tensor(what: str, array: np.ndarray) -> np.ndarray:
     if not tensor.size:
         raise UnreadableError(f"{what} is empty; leave it out of the file if the clip lacks it")
     if not np.isfinite(tensor).all():
-        raise UnreadableError(f"{what} has a value that is missing, no number or not finite in single precision")
+        raise UnreadableError(non_finite_text(what, tensor))
     return tensor

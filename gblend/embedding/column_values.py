@@ -20,6 +20,7 @@ from gblend.errors import InputError
 from gblend.pipelines.annotations.table_files import is_typed_table, open_table
 from gblend.pipelines.feature_table import read_lists
 from gblend.pipelines.manifest import repeated_rows
+from gblend.pipelines.tensor_files import non_finite_text
 from gblend.schemas.tables import pc
 from gblend.schemas.tensor import TensorSpec
 from gblend.storage.channel_statistics import channel_statistics
@@ -191,8 +192,6 @@ def _to_array(cells: pa.Array, clip_ids: list[str], path: str) -> Float32[np.nda
     values = rows.values.reshape(len(clip_ids), *shape)
     not_finite = np.flatnonzero(~np.isfinite(values.reshape(len(clip_ids), -1)).all(axis=1))
     if len(not_finite):
-        raise InputError(
-            f"{path}: the tensor of clip {clip_ids[not_finite[0]]!r} holds a number that is missing or not finite in "
-            "single precision; correct it, or leave the cell empty (null) where there is none"
-        )
+        at = not_finite[0]
+        raise InputError(non_finite_text(f"{path}: the tensor of clip {clip_ids[at]!r}", values[at]))
     return values

@@ -155,6 +155,17 @@ def test_a_stopped_run_on_features_can_go_on_after_clips_were_added(tmp_path):
     assert (again.inputs, again.fingerprint) == (before.inputs, before.fingerprint)
 
 
+@pytest.mark.parametrize("name", ["x.parquet", "x.csv"])
+def test_an_infinite_value_is_named_with_its_place_and_a_remedy(tmp_path, audio, name):
+    path = str(tmp_path / name)
+    bad = audio["b"].copy()
+    bad[0, 1] = -np.inf
+    (write_steps if name == "x.csv" else write_lists)(path, {**audio, "b": bad})
+    run(config(path, max_error_rate=0.2))
+    (error,) = filter(None, pq.read_table(f"{path}.data/ledger.parquet")["message"].to_pylist())
+    assert re.search(r"audio.* at index \[(0, )?1\] .* where it is -inf; replace such values", error)
+
+
 def test_a_bad_row_costs_only_its_own_clip_until_it_is_corrected(tmp_path, audio):
     path = str(tmp_path / "x.parquet")
     write_lists(path, {**audio, "b": np.array([[1.0, np.nan]], np.float32)})

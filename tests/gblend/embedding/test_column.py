@@ -221,10 +221,10 @@ WRONG = [
     ),
     (
         {"a": [1.0, 2.0], "b": [1.0, float("nan")]},
-        r"clip 'b' holds a number that is missing or not finite",
+        r"clip 'b' is not finite .* at index \[1\] .* NaN",
     ),
-    ({"a": [1.0, 1e39]}, r"clip 'a' holds a number that is missing or not finite in single precision; correct it"),
-    ({"a": [1.0, 2.0], "b": [1.0, None]}, r"tensor of clip 'b' holds a number that is missing"),
+    ({"a": [1.0, 1e39]}, r"clip 'a' is not finite in single precision at index \[1\] .* is inf; replace"),
+    ({"a": [1.0, 2.0], "b": [1.0, None]}, r"tensor of clip 'b' is not finite .* where it is missing"),
     ({"a": [[1.0], [2.0]], "b": [[1.0], None]}, r"tensor of clip 'b' has lists of several lengths"),
     ({"a": [], "b": []}, r"tensor of clip 'a' is empty; leave the cell empty \(null\)"),
     ({"a": ["x"]}, r"holds tensors of string; allowed: integers and floating-point numbers"),
