@@ -122,10 +122,10 @@ def clients(server):
 
 
 def test_ranges_have_the_users_key_region_and_certificates_and_share_a_connection(server):
-    read(5)
-    assert clients(server) == ["obstore"] * 5
+    read(50)
+    assert clients(server) == ["obstore"] * 50
     # A connection returns to the pool in another thread. On a busy machine, the next range may begin before that.
-    assert len({request.port for request in server.seen}) < 5
+    assert len({request.port for request in server.seen}) <= 3
     (credential,) = {request.credential for request in server.seen}
     assert re.fullmatch(r"FIRST/\d{8}/eu-west-1/s3/aws4_request", credential)
 
