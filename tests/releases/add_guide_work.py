@@ -9,7 +9,8 @@ import json
 import subprocess
 import sys
 
-from tests.releases.add_release import HERE, MANIFEST, PROGRAM, kill_on_its_way, new_archive
+from tests.releases.add_release import MANIFEST, PROGRAM, kill_on_its_way, new_archive
+from tests.releases.archives import HERE
 from tests.support.camera_videos import TEXTURE
 from tests.support.media import steady, tone, write_media
 

@@ -2,7 +2,7 @@
 
 The archive COMMIT.tar.xz has synthetic videos, their dataset, a finished run, the same run killed on its way, the
 commands that made them, and the release's names and flags. Further arguments are flags of `preprocess`, which choose
-the format. Never make an archive again.
+the format. The release before it moves into the solid archive (`archives.py`). Never make an archive again.
 
 Releases before 0.3.0 start Ray without a token and on all interfaces, so run them in a namespace without a network.
 """
@@ -21,10 +21,9 @@ from pathlib import Path
 import psutil
 
 from gblend.workers.session import offline_head_environment
+from tests.releases.archives import HERE, archived_releases, move_to_older, separate_archives
 from tests.support.paths import ROOT
 from tests.support.tone_videos import write_videos
-
-HERE = Path(__file__).parent
 
 PROGRAM = (sys.executable, "-m", "jobs.cli")
 MANIFEST = "manifest folder --videos videos --out clips.parquet"
@@ -79,6 +78,9 @@ def new_archive(commit, archive):
 
 
 def add_release(commit, *preprocess_flags):
+    if commit in archived_releases():
+        sys.exit(f"{commit} has its archive, and what a release stored is never made again")
+    previous = separate_archives()
     with new_archive(commit, HERE / f"{commit}.tar.xz") as options:
         code, out = Path(options["env"]["PYTHONPATH"]), options["cwd"]
         write_videos(out / "videos")
@@ -91,6 +93,7 @@ def add_release(commit, *preprocess_flags):
         changed = code / "tests/changed_defaults.json"
         release["changed_defaults"] = json.loads(changed.read_text()) if changed.exists() else {}
         (out / "release.json").write_text(json.dumps({"preprocess": preprocess, "train": train, **release}, indent=1))
+    move_to_older(previous)
 
 
 if __name__ == "__main__":

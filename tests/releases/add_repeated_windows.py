@@ -9,7 +9,8 @@ import subprocess
 import sys
 
 from gblend.config.settings import to_flags
-from tests.releases.add_release import HERE, PROGRAM, new_archive
+from tests.releases.add_release import PROGRAM, new_archive
+from tests.releases.archives import HERE
 from tests.support.recorded_steps import TINY, single_labels, write_timed_clips
 
 ARCHIVE = HERE / "guide_work/repeated_windows.tar.xz"

@@ -5,7 +5,8 @@ No flag sets the fused head or the width of the audio encoder, whose defaults ha
 
 import subprocess
 
-from tests.releases.add_release import HERE, MANIFEST, PROGRAM, kill_on_its_way, kill_when, new_archive
+from tests.releases.add_release import MANIFEST, PROGRAM, kill_on_its_way, kill_when, new_archive
+from tests.releases.archives import HERE
 from tests.support.tone_videos import write_videos
 
 ARCHIVE = HERE / "guide_work/small_cpu_work.tar.xz"

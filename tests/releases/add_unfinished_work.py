@@ -12,7 +12,8 @@ import boto3
 import torch
 from moto.server import ThreadedMotoServer
 
-from tests.releases.add_release import HERE, MANIFEST, PROGRAM, kill_on_its_way, kill_when, new_archive
+from tests.releases.add_release import MANIFEST, PROGRAM, kill_on_its_way, kill_when, new_archive
+from tests.releases.archives import HERE
 from tests.support.encoder_kinds import KINDS
 from tests.support.tone_videos import write_videos
 

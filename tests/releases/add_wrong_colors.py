@@ -7,7 +7,8 @@ The archive has videos, their manifest, and two datasets in H.264 with two clips
 import subprocess
 import tempfile
 
-from tests.releases.add_release import HERE, PROGRAM, new_archive
+from tests.releases.add_release import PROGRAM, new_archive
+from tests.releases.archives import HERE
 from tests.support.known_media import Source, waves, write_source
 from tests.support.paths import ROOT
 

@@ -12,10 +12,11 @@ from torch.optim.optimizer import register_optimizer_step_post_hook
 import gblend as gb
 from gblend.jobs.cli import main
 from tests.releases import interface
+from tests.releases.archives import HERE, archived_releases, move_to_older, separate_archives, unpack_release
 from tests.releases.previous_tests import only_documented
+from tests.support.interrupted_runs import files_below
 from tests.support.paths import ROOT
 
-ARCHIVES = sorted(Path(__file__).parent.glob("*.tar.xz"))
 FORMATS = {
     "dbc30e1": 3,
     "e8f47f1": 4,
@@ -46,7 +47,7 @@ def read(path):
 @pytest.fixture(params=[OLDEST, *(pytest.param(commit, marks=pytest.mark.release) for commit in BETWEEN), NEWEST])
 def release(request, tmp_path, monkeypatch):
     """Unpack the files of a release into the current directory, and return its description."""
-    shutil.unpack_archive(Path(__file__).with_name(f"{request.param}.tar.xz"), tmp_path)
+    unpack_release(request.param, tmp_path)
     monkeypatch.chdir(tmp_path)
     assert read("data/dataset.json")["format_version"] == FORMATS[request.param]
     return read("release.json")
@@ -58,8 +59,26 @@ def is_declared(name, release):
 
 
 def test_every_archive_is_tested_and_all_are_small():
-    assert {path.name.partition(".")[0] for path in ARCHIVES} == FORMATS.keys()
-    assert sum(path.stat().st_size for path in Path(__file__).parent.rglob("*.tar.xz")) < 4e6
+    assert archived_releases() == FORMATS.keys()
+    assert [*separate_archives()] == [NEWEST]
+    assert sum(path.stat().st_size for path in HERE.rglob("*.tar.xz")) < 4e6
+
+
+def test_releases_move_into_the_solid_archive_with_every_file_unchanged(tmp_path):
+    files = {"release.json": b"{}", f"run/{'long' * 30}.pt": bytes(range(256))}
+    commits = ("abc", "abc1", "def")
+    for commit in commits:
+        (tmp_path / commit / "run").mkdir(parents=True)
+        for name, contents in files.items():
+            (tmp_path / commit / name).write_bytes(commit.encode() + contents)
+        previous = separate_archives(tmp_path)
+        shutil.make_archive(str(tmp_path / commit), "xztar", tmp_path / commit)
+        move_to_older(previous, tmp_path)
+    assert [*separate_archives(tmp_path)] == ["def"]
+    for commit in commits:
+        unpack_release(commit, tmp_path / "unpacked" / commit, tmp_path)
+        unpacked = {name: path.read_bytes() for name, path in files_below(tmp_path / "unpacked" / commit).items()}
+        assert unpacked == {name: commit.encode() + contents for name, contents in files.items()}
 
 
 def test_documented_names_take_the_same_arguments(release):
