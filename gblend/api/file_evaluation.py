@@ -43,6 +43,8 @@ from gblend.report.previews import FRAME_PX, FRAMES, Previews
 from gblend.results.model_score import ModelScore, ScoreWarning
 from gblend.results.text_format import capitalize, decimal
 from gblend.runs.evaluation_files import evaluation_path
+from gblend.runs.finished_runs import read_run
+from gblend.runs.flow_notes import flow_notes
 from gblend.runs.identity.leaks import FileLeaks, file_leaks
 from gblend.runs.identity.seen_clips import ScoredClips, tensor_keys
 from gblend.runs.identity.youtube_origins import segment_origins
@@ -158,6 +160,7 @@ def evaluate_files(
     leaks = file_leaks(trained.directory, _identify_clips(manifest, media, job))
     is_known = leaks.is_seen
     notes = [*filter(None, [trained.result.unfinished]), *trained.precision_notes]
+    notes += flow_notes([read_run(trained.directory)])
     if damaged := [each.file for each in predictions if "damaged" in each.note_kinds]:
         notes.append(f"{len(damaged)} clips are damaged, and only their readable part is scored: {shorten(damaged)}")
 

@@ -10,7 +10,9 @@ from typing import Any
 from gblend.api.search_request import PreparedSearch
 from gblend.api.search_result import SearchResult
 from gblend.api.search_schedules import schedule_of, write_schedules
-from gblend.config.settings import PASS_WINDOWS
+from gblend.config import TrainConfig
+from gblend.config.settings import setting_of
+from gblend.config.versions import RULES_OF_VERSION_8, RULES_OF_VERSION_9
 from gblend.errors import JobError
 from gblend.process.logs import SUMMARY
 from gblend.process.progress import progress
@@ -67,8 +69,10 @@ class Conclusion:
             write_json(f"{search.out}/{FINAL_FILE}", [table.to_json() for table in final.tables])
         write_search_report(search.out, out=f"{search.out}/{REPORT_FILE}", final=final)
         schedule = schedule_of(self.prepared, selection.winner)
-        # New work must not repeat its windows because the search of an earlier release did.
-        plain = self.prepared.plain.with_settings({PASS_WINDOWS: "independent"})
+        # New work must not have these faults because the search of an earlier release had them.
+        today = TrainConfig(name="")
+        corrected = {name: setting_of(today, name) for name in (*RULES_OF_VERSION_8, *RULES_OF_VERSION_9)}
+        plain = self.prepared.plain.with_settings(corrected)
         return SearchResult(
             search,
             self.trials,

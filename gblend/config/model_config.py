@@ -73,7 +73,7 @@ class EncodersConfig:
     trained: Trained = field(default="last-blocks", metadata=roles(Role.FINE_TUNING))
     """What is trained of pre-trained models: nothing, all norms, the last blocks, or everything.
     Some hundred clips are too few to train everything. Without training, `gblend embed` gives the same features faster.
-    """
+    With ``norms`` and ``last-blocks``, a model of frames that reads flow also trains its first layer."""
     last_blocks: int = field(default=1, metadata=roles(Role.FINE_TUNING))
     """Number of residual or transformer blocks that ``last-blocks`` trains, with the layers after them."""
     learning_rate_factor: float = field(default=0.1, metadata=roles(Role.FINE_TUNING))
@@ -254,6 +254,11 @@ class ModelConfig:
         default="after-projection", metadata=roles(Role.RULE | Role.SHARED | Role.NOT_INHERITED)
     )
     """``before-projection`` is for work that began before 0.10.0."""
+    flow_first_layer: LiteralString = field(
+        default="trained-if-equal", metadata=roles(Role.RULE | Role.SHARED | Role.NOT_INHERITED)
+    )
+    """``trained-if-equal``: ``last-blocks`` and ``norms`` also train the first layer of the encoder of flow, if it is
+    loaded with equal kernels for both components. ``frozen`` is for work that began with 0.12.0 or earlier."""
 
     def __post_init__(self) -> None:
         positive = ("visual_width", "visual_grid", "audio_width", "tensor_width", "fused_hidden")
@@ -297,6 +302,7 @@ class ModelConfig:
         require_one_of(
             "model.fused_dropout_position", self.fused_dropout_position, ("after-projection", "before-projection")
         )
+        require_one_of("model.flow_first_layer", self.flow_first_layer, ("trained-if-equal", "frozen"))
         is_fusion = isinstance(self.fusion, str) and (self.fusion in get_args(Fusion) or ":" in self.fusion)
         require(
             is_fusion, "model.fusion", f"one of {', '.join(get_args(Fusion))}, or module:callable", repr(self.fusion)

@@ -72,13 +72,17 @@ LATER_SETTINGS = names_with(TrainConfig, Role.LATER, whole_sections=True)
 RULES = names_with(TrainConfig, Role.RULE)
 
 PASS_WINDOWS = "pass_windows"
+SEGMENT_FLOW = "input.segment_flow"
+FLOW_FIRST_LAYER = "model.flow_first_layer"
 
 RULES_WITHOUT_FLAG = (
     "default_windows",
     PASS_WINDOWS,
+    SEGMENT_FLOW,
     "model.fitted_features",
     "model.block_order",
     "model.fused_dropout_position",
+    FLOW_FIRST_LAYER,
 )
 """Only work of earlier releases has other values than their defaults."""
 
@@ -103,6 +107,12 @@ def idle_rules(settings: Settings) -> set[str]:
     draws_by_step = settings["sampling"] == "balanced" or any(settings["input"]["transforms"].values())
     if not (settings["min_epoch_steps"] and has_windows) or draws_by_step:
         idle.add(PASS_WINDOWS)
+    has_flow = not settings["modalities"] or "flow" in settings["modalities"]
+    if not (has_flow and settings["input"]["frame_sampling"] == "segments"):
+        idle.add(SEGMENT_FLOW)
+    is_loaded = model["encoders"]["flow"] or model["visual_weights"] or settings["init"]
+    if not (has_flow and is_loaded and model["encoders"]["trained"] in ("last-blocks", "norms")):
+        idle.add(FLOW_FIRST_LAYER)
     return idle
 
 

@@ -46,6 +46,10 @@ class InputConfig:
     frame_sampling: Literal["consecutive", "segments"] = field(default="consecutive", metadata=roles(Role.LATER))
     """``segments`` divides the clip into ``frames`` equal segments, and takes one frame from each.
     Training takes a random frame, with its own crop if crops are ``resized``; measurements take the central frame."""
+    # tyro makes no flag of this type.
+    segment_flow: LiteralString = field(default="at-frames", metadata=roles(Role.RULE | Role.NOT_INHERITED))
+    """``at-frames``: a frame from a segment comes with the flow field that begins at it, or with the last field.
+    ``own-segments`` is for work that began with 0.12.0 or earlier, which divides the fields into their own segments."""
     scale_px: int | None = None
     """Resize frames to this length of the short side before cropping. None keeps the stored size."""
     jitter_px: tuple[int, ...] = field(default=(), metadata=roles(Role.AUGMENTATION))
@@ -92,6 +96,7 @@ class InputConfig:
             )
         require(0.0 <= self.mixup_alpha < math.inf, "input.mixup_alpha", "at least 0", self.mixup_alpha)
         require_choices(self, "input.")
+        require_one_of("input.segment_flow", self.segment_flow, ("at-frames", "own-segments"))
         if self.frame_sampling == "segments":
             require(self.frame_step == 1, "input.frame_step", "1 with frames from segments", self.frame_step)
             require(

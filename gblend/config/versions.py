@@ -14,6 +14,8 @@
         version 6 are settings, and other heads stand in only if they beat the fused head
     8   ``small-cpu`` and ``demo`` have precise BatchNorm; the dropout of a fused head follows its projection
     9   each pass of an epoch draws its own windows
+    10  the first layer of a pre-trained encoder of flow trains if its kernels are equal; a frame from a segment comes
+        with the flow that begins at it
 
 When a default changes what is trained, raise `VERSION` and add the former value to `former_defaults`.
 """
@@ -22,9 +24,11 @@ from typing import Any
 
 from gblend.config.model_config import AUDIO_WIDTH, POOLING
 from gblend.config.settings import (
+    FLOW_FIRST_LAYER,
     PASS_WINDOWS,
     RULES,
     RULES_WITHOUT_FLAG,
+    SEGMENT_FLOW,
     Settings,
     flatten_settings,
     nest_settings,
@@ -33,7 +37,7 @@ from gblend.config.settings import (
 from gblend.errors import InputError
 from gblend.storage.urls import without_signatures
 
-VERSION = 9
+VERSION = 10
 
 VERSION_KEY = "settings_version"
 
@@ -93,6 +97,8 @@ RULES_OF_VERSION_7 = {"model.fused_dropout_position": "before-projection"}
 
 RULES_OF_VERSION_8 = {PASS_WINDOWS: "repeated"}
 
+RULES_OF_VERSION_9 = {FLOW_FIRST_LAYER: "frozen", SEGMENT_FLOW: "own-segments"}
+
 
 def version_of(stored: Settings) -> int:
     """Return the version of complete stored settings. Versions 1 and 2 wrote no number, and differ in their keys.
@@ -136,6 +142,8 @@ def former_rules(version: int) -> dict[str, Any]:
         rules |= RULES_OF_VERSION_7
     if version < 9:
         rules |= RULES_OF_VERSION_8
+    if version < 10:
+        rules |= RULES_OF_VERSION_9
     return rules
 
 

@@ -39,6 +39,11 @@ __getattr__ = old_names(__name__)
 
 Crops = Literal["centre", "three"]
 
+Visual = Literal["rgb", "flow"]
+
+VISUAL: tuple[Visual, ...] = ("rgb", "flow")
+"""Modalities that are stored as images."""
+
 Mask = tuple[float, float]
 """Width as a fraction of the maximum width, and start as a fraction of the possible starts."""
 
@@ -188,11 +193,24 @@ def _draw_boxes(clip: StoredClip, config: InputConfig, rng: np.random.Generator)
     return boxes * (config.frames // count)
 
 
-def window_frames(window: Window, config: InputConfig, *, stored: int) -> Int[np.ndarray, " frames"]:
-    """Return the indices of a window's frames among the stored ones."""
-    if window.offsets:
+def window_images(
+    clip: StoredClip, modality: Visual, window: Window, config: InputConfig, spec: FeatureSpec
+) -> Int[np.ndarray, " frames"]:
+    """Return the indices of a window's frames or flow fields among the stored ones. Field i begins at frame i.
+
+    >>> clip, config = StoredClip(flow=[b""] * 5), InputConfig(frames=3)  # Of 6 frames.
+    >>> window = Window(start_frame=0, top=0.5, left=0.5, mirrored=False, offsets=(0.5, 0.5, 0.5))
+    >>> window_images(clip, "flow", window, config, FeatureSpec()).tolist()
+    [1, 3, 4]
+    """
+    stored = len(getattr(clip, modality))
+    if not window.offsets:
+        return frame_indices(window.start_frame, stored=stored, frames=config.frames, step=config.frame_step)
+    if modality == "rgb" or config.segment_flow == "own-segments":
         return segment_indices(window.offsets, stored=stored)
-    return frame_indices(window.start_frame, stored=stored, frames=config.frames, step=config.frame_step)
+    # A part of a longer video also has the fields of its last frames.
+    frames = stored + spec.flow.stride if clip.rgb is None else len(clip.rgb)
+    return np.minimum(segment_indices(window.offsets, stored=frames), stored - 1)
 
 
 def count_starts(clip: StoredClip, config: InputConfig, spec: FeatureSpec) -> int:
@@ -248,9 +266,9 @@ def window_parts(
     {'rgb': range(3, 9), 'logmel': range(20, 61)}
     """
     parts = {}
-    for name, images in (("rgb", clip.rgb), ("flow", clip.flow)):
-        if images is not None and name in modalities:
-            indices = np.concatenate([window_frames(window, config, stored=len(images)) for window in windows])
+    for name in VISUAL:
+        if clip.has(name) and name in modalities:
+            indices = np.concatenate([window_images(clip, name, window, config, spec) for window in windows])
             first = int(indices.min())
             if name == "rgb" and spec.rgb.codec == "h264":
                 first = key_frame_before(first)

@@ -21,6 +21,7 @@ import pyarrow as pa
 from jaxtyping import Float32, Int
 
 from gblend.config import InputConfig
+from gblend.data.choose_window import VISUAL
 from gblend.data.clip_index import ClipIndex, clip_numbers, require_file
 from gblend.data.crops import resize, scaled_size
 from gblend.data.image_reader import ImageReader, SharedPackets
@@ -38,9 +39,6 @@ Share = Callable[[str, int, int], SharedRow]
 """Takes a modality, the number of its images or waveforms, and the bytes of each.
 Returns their shared cache."""
 
-IMAGES: tuple[Literal["rgb", "flow"], ...] = ("rgb", "flow")
-"""Modalities whose images are decoded one by one."""
-
 MAX_OVERLAP = 1.5
 """Frames of all windows of a clip, over its stored frames, up to which the windows hardly overlap."""
 
@@ -54,7 +52,7 @@ def decode_once(
     """
     height, width = _size(clip, config)
     decoded: dict[str, Any] = {}
-    for name in IMAGES:
+    for name in VISUAL:
         images = clip.rgb if name == "rgb" else clip.flow
         if images is not None and name in modalities:
             row = make_row if share is None else share(name, len(images), _image_bytes(clip, name, config))
@@ -176,7 +174,7 @@ class ClipMemory:
 
     def may_keep(self, config: InputConfig, modalities: Sequence[str]) -> bool:
         """Whether `share` may keep the images or the audio of any of these modalities."""
-        keys = (f"{name} {decoded_form(name, config)}" for name in modalities if name in (*IMAGES, "waveform"))
+        keys = (f"{name} {decoded_form(name, config)}" for name in modalities if name in (*VISUAL, "waveform"))
         return self._memory.limit_bytes != 0 and any(
             key not in self._decoded or not self._decoded[key].is_too_large for key in keys
         )

@@ -5,19 +5,15 @@ That touches a third of the pixels. All other windows resize the whole frame fir
 at that size (`gblend.data.clip_memory`). Frames and flow always get the same box.
 """
 
-from typing import Literal
-
 import cv2
 import numpy as np
 
 from gblend.config import InputConfig
-from gblend.data.choose_window import Window, window_frames
+from gblend.data.choose_window import Visual, Window, window_images
 from gblend.data.image_reader import ImageReader
 from gblend.data.resized_crop import Box
 from gblend.data.stored_clip import StoredClip
 from gblend.schemas import FeatureSpec
-
-Visual = Literal["rgb", "flow"]
 
 STILL_LEVEL = 128
 """The quantized flow value that stands for no motion."""
@@ -37,7 +33,7 @@ def cut_images(
     if not len(images):
         crops[:] = 0
         return
-    indices = window_frames(window, config, stored=len(images)).tolist()
+    indices = window_images(clip, modality, window, config, spec).tolist()
     size, boxes = _size_and_boxes(clip, window, config)
     # All images are decoded first: taking turns with resizing would drive each routine out of the CPU's caches.
     decoded = {at: images.decode(at) for at in dict.fromkeys(indices)}

@@ -2,7 +2,7 @@
 
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field, replace
-from typing import cast
+from typing import LiteralString, cast
 
 import numpy as np
 import pyarrow as pa
@@ -199,6 +199,16 @@ def with_training_clips(data: RunData, clips: WindowDataset) -> RunData:
         class_counts={key: count_classes(labels[key], len(task.classes)) for key, task in data.tasks.items()},
         sampling_weights=None if data.sampling_weights is None else balanced_weights(labels, data.tasks),
     )
+
+
+def with_segment_flow(data: RunData, rule: LiteralString) -> RunData:
+    """Return the data with this ``input.segment_flow`` in all splits."""
+
+    def changed(clips: WindowDataset) -> WindowDataset:
+        return clips.with_segment_flow(rule) if isinstance(clips, StoredClipDataset) else clips
+
+    splits = {name: changed(clips) for name, clips in data.splits.items()}
+    return replace(data, train=changed(data.train), heldout=changed(data.heldout), splits=splits)
 
 
 def without_test(data: RunData, where: str) -> RunData:

@@ -10,7 +10,7 @@ from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from concurrent.futures import Future
 from dataclasses import replace
 from functools import partial
-from typing import Any, Protocol, runtime_checkable
+from typing import Any, LiteralString, Protocol, runtime_checkable
 
 import numpy as np
 import pyarrow as pa
@@ -154,6 +154,15 @@ class StoredClipDataset(Dataset):
         changed = copy.copy(self)
         changed._spec = replace(self._spec, format_version=features.format_version)
         changed._raw_spec = changed._spec.as_raw()
+        return changed
+
+    def with_segment_flow(self, rule: LiteralString) -> "StoredClipDataset":
+        """Return a dataset with this ``input.segment_flow``. If that changes its windows, this process reads them."""
+        config = self._config
+        if rule == config.segment_flow or config.frame_sampling != "segments" or "flow" not in self.modalities:
+            return self
+        changed = self.with_index(self.index)
+        changed._config = replace(config, segment_flow=rule)
         return changed
 
     def with_index(self, index: ClipIndex) -> "StoredClipDataset":

@@ -10,7 +10,7 @@ from contextlib import AbstractContextManager, nullcontext
 from dataclasses import dataclass, replace
 
 from gblend.config import InputConfig
-from gblend.data.choose_window import Views, choose_window, window_frames
+from gblend.data.choose_window import VISUAL, Views, choose_window, window_images
 from gblend.data.embedding_source import EmbeddingSource
 from gblend.data.run_dataset_info import RunDatasetInfo
 from gblend.data.stored_clip import StoredClip
@@ -181,8 +181,13 @@ class FileDecoder:
             choose_window(clip, config, None, spec=inputs.features, views=self.views, view=view)
             for view in range(self.views.count)
         ]
-        counts = [count for count in (rgb, flow) if count]
-        return {int(at) for each in windows for count in counts for at in window_frames(each, config, stored=count)}
+        return {
+            int(at)
+            for window in windows
+            for name in VISUAL
+            if clip.has(name)
+            for at in window_images(clip, name, window, config, inputs.features)
+        }
 
     def _in_windows(self, clip: ClipRequest, stated_s: float, decode: Decode) -> DecodedFile:
         """Decode a clip for a model of bursts and excerpts: whole or, if the clip is too long, window by window."""

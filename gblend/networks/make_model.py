@@ -108,6 +108,8 @@ def make_model(
     model = BlendModel(encoders=starts, heads=heads, classes=per_task, fusion=fusion, ends=ends)
     if config.fine_tunes_loaded:
         model.fine_tune(config.with_weight_file(modalities), config.encoders)
+    if stored is None:
+        model.unfreeze_blind_layer(config)
     return model
 
 

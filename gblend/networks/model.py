@@ -20,7 +20,7 @@ from torch import Tensor, nn
 from torch._functorch import config as aot_autograd_config
 
 from gblend.aliases import old_names
-from gblend.config import EncodersConfig
+from gblend.config import EncodersConfig, ModelConfig
 from gblend.errors import InputError
 from gblend.networks.backbones.encoder import (
     AS_MEASURED,
@@ -30,6 +30,7 @@ from gblend.networks.backbones.encoder import (
     train_as_measured,
 )
 from gblend.networks.backbones.forward_order import forward_order
+from gblend.networks.flow_kernels import blind_layer
 from gblend.networks.fusion import (
     Concat,
     FillingFusion,
@@ -253,6 +254,14 @@ class BlendModel(nn.Module):
                 for parts in (self.encoders, self.ends):
                     if name in parts:
                         setattr(parts[name], FINE_TUNED, True)
+
+    def unfreeze_blind_layer(self, config: ModelConfig) -> None:
+        """Apply ``config.flow_first_layer``, after all parameters are loaded (`gblend.networks.flow_kernels`)."""
+        applies = config.flow_first_layer == "trained-if-equal" and config.encoders.trained != "none"
+        if applies and "flow" in self.pretrained_modalities:
+            layer = blind_layer(self.encoders["flow"])
+            if layer is not None:
+                layer.requires_grad_(True)
 
     @property
     def pretrained_modalities(self) -> tuple[str, ...]:

@@ -21,6 +21,7 @@ from gblend.results.text_format import join_words
 from gblend.results.underfitting import underfitting
 from gblend.runs.divergence import TRY_AGAIN, can_try_again
 from gblend.runs.finished_runs import FinishedRun
+from gblend.runs.flow_notes import flow_notes
 from gblend.runs.identity.run_files import ANNOTATIONS, identifying_settings
 from gblend.runs.identity.same_work import CODE, CODE_KEYS, code_changes, stored_code
 from gblend.runs.identity.starting_weights import WEIGHT_CHECKSUMS
@@ -56,7 +57,7 @@ def notes_on(runs: Sequence[FinishedRun]) -> tuple[str, ...]:
     for shared in alike.values():
         count = f"In {_count_runs([method for method, _ in shared])}, such as " if len(shared) > 1 else ""
         notes.append(count + shared[0][1])
-    return (*notes, *_rule_notes(runs), *repeated_window_notes(runs), *class_coverage_notes(runs))
+    return (*notes, *_rule_notes(runs), *repeated_window_notes(runs), *flow_notes(runs), *class_coverage_notes(runs))
 
 
 def _rule_notes(runs: Sequence[FinishedRun]) -> list[str]:

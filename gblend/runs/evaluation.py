@@ -36,6 +36,7 @@ from gblend.networks import distributed
 from gblend.process.durations import PROGRESS_INTERVAL_S, Report, Timer
 from gblend.runs.evaluation_files import SplitScores, clip_scores_path, read_evaluation
 from gblend.runs.finished_runs import FinishedRun, main_prediction, read_run
+from gblend.runs.flow_notes import flow_notes
 from gblend.runs.identity.dataset_location import is_dataset_of
 from gblend.runs.identity.leaks import evaluation_leaks
 from gblend.runs.repeated_windows import repeated_window_notes
@@ -131,7 +132,7 @@ def open_evaluation(
     notes += (*trained.precision_notes, *_embedding_notes(trained, info, views))
     notes += _rule_notes(trained, opened.clips.present)
     finished = read_run(trained.directory)
-    notes += tuple(repeated_window_notes([finished]))
+    notes += (*repeated_window_notes([finished]), *flow_notes([finished]))
     for key, task in inputs.by_key.items():
         has_clip = np.array(count_classes(opened.clips.labels[key], len(task.classes))) > 0
         metric = "mAP" if task.kind == "multi" else shown_mean(chosen_metric(finished.config))

@@ -29,6 +29,7 @@ from gblend.networks.backbones.encoder import PretrainedEncoder
 from gblend.networks.prepare import prepare_for_training, require_audio_rate
 from gblend.runs.checkpoints import delete_checkpoints, require_workers, saved_by
 from gblend.runs.divergence import can_try_again
+from gblend.runs.flow_notes import planned_flow_notes
 from gblend.runs.identity.dataset_location import DatasetLocation, read_location, write_location
 from gblend.runs.identity.leaks import seen_by, training_leaks
 from gblend.runs.identity.run_files import (
@@ -207,6 +208,7 @@ def make_plan(
     padding = short_clip_notes(data, config.input, modalities) if unfinished else []
     repeats = repetition_notes([run.spec for run in runs if not run.is_finished], config, loaded, data=data)
     mirrored = [note for name in unfinished for note in mirrored_class_notes(name, config, loaded)]
+    of_flow = dict.fromkeys(note for network in networks for note in network.flow_notes)
     return Plan(
         data=data,
         # Labels may be corrected while the runs are trained, and all of them need the same ones.
@@ -217,7 +219,7 @@ def make_plan(
         clips_bytes=loaded.train.memory_bytes() if isinstance(loaded.train, StoredClipDataset) else 0,
         test=test,
         splits=tuple(loaded.splits),
-        notes=(*loaded.notes, *padding, *repeats, *mirrored, *leaks),
+        notes=(*loaded.notes, *padding, *repeats, *mirrored, *of_flow, *leaks),
         leaks=tuple(leaks),
         start=start,
         group=group,
@@ -326,12 +328,13 @@ def _check_transforms(loaded: RunData, config: TrainConfig) -> None:
 
 @dataclass(frozen=True, kw_only=True, slots=True)
 class _CheckedNetwork:
-    """The properties of a model that a plan keeps (`Plan.memory_bytes`, `RunFacts`)."""
+    """The properties of a model that a plan keeps (`Plan.memory_bytes`, `Plan.notes`, `RunFacts`)."""
 
     memory_bytes: int
     has_whisper: bool
     trains_encoders: bool
     trains_batch_norm: bool
+    flow_notes: tuple[str, ...]
 
 
 def _run_facts(loaded: RunData, networks: Sequence[_CheckedNetwork]) -> RunFacts:
@@ -358,8 +361,9 @@ def _check_network(
                 f"of a window are repeated, which hides motion; a new run needs --input.frames {encoder.fewest_frames}"
             )
     trains_encoders = any(each.requires_grad for each in network.encoders.parameters())
-    for name in () if trains_encoders else dict.fromkeys(methods):
-        if find_method(name).changes_only_encoders and with_own_settings(name, config) == config:
+    own_methods = [name for name in dict.fromkeys(methods) if with_own_settings(name, config) == config]
+    for name in () if trains_encoders else own_methods:
+        if find_method(name).changes_only_encoders:
             problem = f"method {name} acts on the encoders, which are frozen; use --model.encoders.trained all"
             if config.model.fine_tunes_loaded:
                 raise InputError(problem)
@@ -377,6 +381,7 @@ def _check_network(
         has_whisper=has_whisper,
         trains_encoders=trains_encoders,
         trains_batch_norm=bool(trained_norms(network)),
+        flow_notes=tuple(planned_flow_notes(network, config, own_methods)),
     )
 
 

@@ -15,8 +15,9 @@ from functools import partial
 import torch
 
 from gblend.config import ComputeConfig, TrainConfig
-from gblend.config.versions import PRECISE_BN, VERSION_KEY, unchosen_settings
-from gblend.data.run_data import RunData
+from gblend.config.settings import SEGMENT_FLOW
+from gblend.config.versions import PRECISE_BN, VERSION_KEY, former_rules, unchosen_settings, version_of
+from gblend.data.run_data import RunData, with_segment_flow
 from gblend.errors import InputError
 from gblend.estimation.probes import SubmitProbes
 from gblend.methods import RunSpec, find_method, needed_runs
@@ -163,10 +164,12 @@ class Runner:
             write_location(directory, DatasetLocation(path=self.data_path, checksums=self.data.checksums))
             write_json(f"{directory}/{CONFIG_FILE}", settings)
             sources = seen_by_sources(self.data, init=self.config.init, data=self.data_path)
+        # A program that is older than this rule has opened the clips with today's.
+        former = former_rules(version_of(settings)).get(SEGMENT_FLOW)
         run = RunSetup(
             spec=spec,
             directory=directory,
-            data=self.data,
+            data=with_segment_flow(self.data, former) if former else self.data,
             requested=self.config,
             stored=settings,
             needed=needed,

@@ -56,6 +56,7 @@ def start_model(data: RunData, config: TrainConfig, *, seed: int) -> Start:
         traces = config.model.block_order == "forward"
         examples = {name: empty_inputs(data, config)[name] for name in custom} if traces else None
         model.fine_tune(start.loaded.encoders, config.model.encoders, examples)
+    model.unfreeze_blind_layer(config.model)
     if config.model.has_fitted_start:
         model.keep_measured_features()
     return start
@@ -73,7 +74,7 @@ def _load_start(data: RunData, config: TrainConfig, *, seed: int) -> Start:
     model = make_model(
         data.modalities,
         data.classes,
-        config.model,
+        replace(config.model, flow_first_layer="frozen"),  # The source run may still replace that layer.
         seed=seed,
         shapes=data.shapes,
         architectures=architectures,

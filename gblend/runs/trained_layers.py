@@ -3,6 +3,7 @@
 from torch import nn
 
 from gblend.config import EncodersConfig
+from gblend.networks.flow_kernels import first_weight
 from gblend.networks.model import BlendModel
 
 WHOLE = {"all": "all layers", "norms": "all norms"}
@@ -19,12 +20,20 @@ def describe_trained_layers(model: BlendModel, config: EncodersConfig) -> list[s
             continue
         total = sum(each.numel() for each in encoder.parameters())
         layers = WHOLE.get(config.trained) or ", ".join(name.removeprefix("network.") for name in _trained(encoder))
+        if config.trained == "norms" and modality == "flow" and _trains_first_layer(encoder):
+            layers += " and the first layer"
         line = f"the encoder of {modality} trains {trained:,} of {total:,} parameters: {layers or WHOLE['all']}"
         has_statistics = any(getattr(part, "track_running_stats", False) for part in encoder.modules())
         if has_statistics and model.keeps_measured_features:
             line += "; BatchNorm keeps its statistics"
         lines.append(line)
     return lines
+
+
+def _trains_first_layer(encoder: nn.Module) -> bool:
+    parameters = dict(encoder.named_parameters())
+    name = first_weight(parameters)
+    return name is not None and parameters[name].requires_grad
 
 
 def _trained(module: nn.Module, prefix: str = "") -> list[str]:

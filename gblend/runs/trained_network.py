@@ -12,8 +12,9 @@ from typing import Any
 
 import torch
 
-from gblend.config import TrainConfig
-from gblend.config.settings import with_settings
+from gblend.config import InputConfig, TrainConfig
+from gblend.config.settings import SEGMENT_FLOW, idle_rules, with_settings
+from gblend.config.versions import former_rules, version_of
 from gblend.data.annotations import fold_of_run, require_same_draw
 from gblend.data.clip_index import resolve_modalities
 from gblend.data.inputs import window_spec
@@ -137,6 +138,9 @@ def load_trained(directory: str, *, info: DatasetInfo | None = None) -> TrainedN
             f"{directory} was written by an earlier version without {INPUTS_FILE}; name the dataset that the run was "
             "trained on with --data"
         )
+    if SEGMENT_FLOW in idle_rules(config.to_json() | {"modalities": inputs.modalities}):
+        # A former value without an effect would make the window differ from the same one in a program.
+        config = config.with_settings({SEGMENT_FLOW: InputConfig().segment_flow})
     checkpoint = _read(f"{directory}/{CHECKPOINT_FILE}")
     model = _network(config, inputs, result, checkpoint)
     _load(model, checkpoint, f"{directory}/{CHECKPOINT_FILE}")
@@ -198,6 +202,8 @@ def network_config(settings: Mapping[str, Any]) -> TrainConfig:
     kept["input"] = {**kept["input"], "transforms": {}}  # Using a model must not need their code.
     kept["modality_dropout"] = settings.get("modality_dropout", 0.0)  # Earlier versions had none.
     kept["blend.refit_on"] = settings.get("blend", {}).get("refit_on", "none")  # It tells which clips the model knows.
+    if former := former_rules(version_of(settings)).get(SEGMENT_FLOW):
+        kept["input"]["segment_flow"] = former
     no_weights = {"model.visual_weights": None, "model.audio_weights": None}
     return with_settings(TrainConfig(name=""), {**kept, **no_weights})
 

@@ -1,14 +1,15 @@
 """``search.json``: a search continues with the settings and rules that it began with, or not at all."""
 
 import json
-from collections.abc import Mapping, Sequence
+from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass, fields, replace
 from typing import Any
 
-from gblend.config.settings import PASS_WINDOWS
+from gblend.config.settings import PASS_WINDOWS, nest_settings, with_defaults
 from gblend.config.versions import VERSION, VERSION_KEY, former_rules
 from gblend.errors import InputError
-from gblend.runs.finished_runs import read_run
+from gblend.runs.finished_runs import FinishedRun, read_run
+from gblend.runs.flow_notes import flow_notes, may_have_flow_notes
 from gblend.runs.identity.dataset_location import DatasetLocation, write_location
 from gblend.runs.identity.run_files import describe_data_change
 from gblend.runs.identity.same_work import work_changes
@@ -91,15 +92,25 @@ def with_rules(search: Search) -> Search:
 
 
 def former_rule_notes(out: str, trials: Sequence[Trial]) -> list[str]:
-    """Return a warning if the search began with an earlier release, and its trials have repeated their windows."""
-    begun = read_search(out)
-    if begun is None or PASS_WINDOWS not in former_rules(begun.settings_version):
+    """Return the warnings on the trials of a search that an earlier release has begun, and on their flow encoders."""
+    if (begun := read_search(out)) is None:
         return []
-    steps = begun.settings.get("min_epoch_steps")
-    with_passes = (trial for trial in trials if trial.trial_config.settings.get("min_epoch_steps", steps))
-    runs = (f"{trial.directory}/{RUN_DIRECTORY}" for trial in with_passes)
+    rules = former_rules(begun.settings_version)
+    with_passes = []
+    with_flow = []
+    for trial in trials:
+        settings = with_defaults(nest_settings(begun.settings | rules | trial.trial_config.settings))
+        if PASS_WINDOWS in rules and settings["min_epoch_steps"]:
+            with_passes.append(trial)
+        if may_have_flow_notes(settings):
+            with_flow.append(trial)
+    return [*repeated_window_notes(_finished_runs(with_passes)), *flow_notes(_finished_runs(with_flow))]
+
+
+def _finished_runs(trials: Sequence[Trial]) -> Iterator[FinishedRun]:
+    runs = (f"{trial.directory}/{RUN_DIRECTORY}" for trial in trials)
     # Users delete the runs of losing trials to save space.
-    return repeated_window_notes(read_run(run) for run in runs if exists(f"{run}/{RESULT_FILE}"))
+    return (read_run(run) for run in runs if exists(f"{run}/{RESULT_FILE}"))
 
 
 def require_same_search(out: str, settings: Mapping[str, Any], checksums: Mapping[str, str] | None = None) -> None:

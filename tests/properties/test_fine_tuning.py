@@ -71,3 +71,30 @@ def test_a_rate_near_zero_keeps_epoch_0_and_a_real_one_changes_the_announced_lay
     model.keep_measured_features()
     set_modes(model)
     torch.testing.assert_close(encoder(inputs), measured)
+
+
+@pytest.mark.parametrize("trained", ["last-blocks", "norms"])
+@pytest.mark.parametrize(
+    "name",
+    [
+        *(name for name in KINDS if name.startswith("timm")),
+        *(pytest.param(name, marks=pytest.mark.release) for name in KINDS if name.startswith("torchvision")),
+    ],
+)
+def test_each_component_of_flow_gets_its_own_gradient_through_the_frozen_blocks(name, trained, tmp_path, monkeypatch):
+    monkeypatch.setenv("TORCH_HOME", str(tmp_path))
+    of_frames = KINDS[name].config(tmp_path / "encoder").model.encoders
+    encoders = gb.EncodersConfig(flow=of_frames.rgb, size_px=of_frames.size_px, trained=trained)
+    model = gb.make_model(("flow",), 2, gb.ModelConfig(encoders=encoders), seed=0).branch("flow")
+    encoder = model.encoders["flow"]
+    flow = torch.randn(4, *encoder.example().shape[1:], generator=torch.Generator().manual_seed(0))
+
+    statistics = {key: values.clone() for key, values in encoder.named_buffers()}
+    set_modes(model)
+    torch.nn.functional.cross_entropy(model({"flow": flow})["flow"], torch.tensor([0, 1, 0, 1])).backward()
+    first = next(part for part in encoder.modules() if getattr(part, "in_channels", None) == 2)
+    assert torch.equal(*first.weight.unbind(dim=1))
+    assert not torch.equal(*first.weight.grad.unbind(dim=1))
+    for key, values in encoder.named_buffers():
+        if not any(each.requires_grad for each in encoder.get_submodule(key.rpartition(".")[0]).parameters()):
+            assert torch.equal(values, statistics[key]), key

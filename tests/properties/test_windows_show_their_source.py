@@ -179,6 +179,36 @@ def test_a_window_has_the_motion_of_its_source(source, rgb, flow, speed, config,
             assert_same_flow(inputs["flow"], clip, window, config, speed)
 
 
+@pytest.mark.parametrize("sampling", choices(gb.InputConfig, "frame_sampling"))
+@pytest.mark.parametrize("stride", [1, 2, 3])
+@examples(2)
+@given(frames=st.integers(7, 16), config=input_configs(crop_px=st.integers(36, 48), crops=("square",)), seed=SEEDS)
+def test_each_frame_comes_with_the_motion_that_begins_at_it(sampling, stride, frames, config, seed):
+    """The texture shakes, so that neighboring fields differ. The last frames of segments have the last field."""
+    if sampling == "segments":
+        config = replace(config, frame_step=1, mel_alignment="clip")
+    config = replace(config, frame_sampling=sampling)
+    source = Source(width=64, height=64, intervals_s=(0.1,), duration_s=2.0)
+    angles = 1.5 * np.arange(frames) + seed % 7
+    places = 0.025 * np.column_stack([np.sin(angles), np.cos(angles)])  # Down and right, in fractions of the frame.
+
+    def content(number, _, y, x):
+        down, right = places[number % frames]
+        return moving_texture(0, 0)(0, 0, y - down, x - right)
+
+    features = {"rgb": RgbSpec(fps=10, short_side_px=64), "flow": FlowSpec(stride=stride)}
+    with preprocessed(source, [(0.0, frames / 10)], content, modalities=("rgb", "flow"), **features) as stored:
+        for clip, window, inputs in windows_of(*stored, config, seed):
+            _, _, side, _, mirrored = clip.crops(window, config)[0]
+            for at, field in zip(clip.frame_numbers(window, config, stored=frames), inputs["flow"], strict=True):
+                first = min(at, frames - stride - 1)
+                is_padding = sampling == "consecutive" and at >= frames - 1
+                down, right = (0, 0) if is_padding else places[first + stride] - places[first]
+                found = np.median(field, axis=(1, 2)) * side / config.crop_px
+                # Half a stored pixel. Neighboring fields differ by about three.
+                assert found == pytest.approx([-right if mirrored else right, down], abs=0.5 / 64)
+
+
 @pytest.mark.parametrize("rate_hz", [16_000, 32_000])
 def test_a_resampled_waveform_has_no_seam(rate_hz):
     source, waveform = Source(container="mov", audio_codec="pcm_s16le"), WaveformSpec(sample_rate_hz=rate_hz)

@@ -233,9 +233,9 @@ def assert_same_flow(values, clip, window, config, speed):
     expected_px = [-moved[1] if mirrored else moved[1], moved[0]]
     level_px = 2 * flow.bound_px / 255 * config.crop_px / (height * clip.size[0])
     fields = clip.frames - flow.stride
-    for at, field in zip(clip.frame_numbers(window, config, stored=fields), values, strict=True):
+    for at, field in zip(clip.frame_numbers(window, config, stored=clip.frames), values, strict=True):
         median_px = np.median(field, axis=(1, 2))
         if at < fields - 1:  # The last field may compare a source frame with itself.
             assert median_px == pytest.approx(expected_px, abs=level_px + 0.15 * np.abs(expected_px).max())
-        elif at >= clip.frames - 1:  # The frames of the window stand still.
+        elif at >= clip.frames - 1 and not window.offsets:  # The frames of the window stand still.
             assert median_px == pytest.approx([0, 0], abs=level_px)
