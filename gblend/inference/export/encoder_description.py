@@ -1,16 +1,19 @@
-"""How the frames and the embeddings of a run are computed, in enough detail for a program without gblend."""
+"""How the frames, the flow and the embeddings of a run are computed, in enough detail for a program without gblend."""
 
 import logging
 import math
 from collections.abc import Mapping
 from typing import Any
 
+from gblend.config import InputConfig
 from gblend.data.choose_window import Views
+from gblend.data.crops import STILL_LEVEL
 from gblend.data.embedding_source import EmbeddingSource
 from gblend.embedding import motion
 from gblend.embedding.extractor import MOTION, run_of
 from gblend.embedding.stored_encoder import load_stored_encoder
 from gblend.errors import InputError
+from gblend.inference.export.flow_description import field_steps, level_step, why_undescribed
 from gblend.inference.video_parts import count_frames
 from gblend.pipelines.decoding.pair_sampler import HELD_S, SAMPLE_RATE_HZ, SAMPLES
 from gblend.runs.trained_network import TrainedNetwork
@@ -22,6 +25,9 @@ logger = logging.getLogger(__name__)
 
 LIBRARIES = ("timm", "torchaudio", "torchvision", "transformers")
 
+VIEWS = Views().windows_in_time
+"""Windows of a file in `gblend predict`."""
+
 
 def describe_encoders(trained: TrainedNetwork) -> dict[str, dict[str, Any]]:
     """Return JSON values for every embedded modality of a model: the encoder, its settings, and the steps in words."""
@@ -29,7 +35,10 @@ def describe_encoders(trained: TrainedNetwork) -> dict[str, dict[str, Any]]:
     for name in (name for name in trained.model.modalities if name in inputs.encoders):
         source, shape = inputs.encoders[name], inputs.columns[name].shape
         recipe = _recipe(source, inputs.features, name)
-        steps = _steps(source, source.features_read(inputs.features), recipe, _window_steps(trained), inputs.clip_s)
+        features = source.features_read(inputs.features)
+        steps = _steps(source, features, recipe, _window_steps(trained), inputs.clip_s)
+        if source.extracts_from == "flow" and not features.flow.pairs and (reason := why_undescribed(features)):
+            _warn_of_missing_steps(f"the flow that {name} is computed from", reason)
         if len(shape) > 1:
             mean = f"; but if n is larger, step i is the mean of the vectors from floor(i n / {shape[0]}) to the next's"
             how = f"interpolate linearly with aligned ends{mean if inputs.columns[name].averaged else ''}"
@@ -37,6 +46,13 @@ def describe_encoders(trained: TrainedNetwork) -> dict[str, dict[str, Any]]:
         steps.append("Do not standardize the result; the graph does.")
         described[name] = {**source.to_json(), "reads": source.reads, "preprocessing": recipe, "steps": steps}
     return described
+
+
+def _warn_of_missing_steps(flow: str, reason: str) -> None:
+    logger.warning(
+        f"warning: the metadata lack the steps from a video to {flow}, because {reason}; compute it with gblend, or "
+        "train on a new dataset with --flow.algorithm dis"
+    )
 
 
 def _recipe(source: EmbeddingSource, features: FeatureSpec, modality: str) -> dict[str, Any]:
@@ -64,6 +80,7 @@ def _steps(
         return [*speech, f"Encode the text {source.column!r} with {source.encoder}{'' if is_custom else f', {how}'}."]
     if source.extracts_from:
         has_pairs = source.extracts_from == "flow" and features.flow.pairs
+        has_fields = source.extracts_from == "flow" and not has_pairs and not why_undescribed(features)
         stored = f"the {source.extracts_from} that 'features' describes"
         own = [f"Call the custom extractor {source.encoder} with {stored}."]
         if run := run_of(source.encoder):
@@ -71,6 +88,8 @@ def _steps(
         return [
             *(_decoding_steps(features) if source.extracts_from == "rgb" else ()),
             *(_pair_steps(features, clip_s) if has_pairs else ()),
+            *([*_sampling_steps(features), *field_steps(features)] if has_fields else ()),
+            *([f"Map the levels back to pixels, from -B to B = {features.flow.bound_px:g}."] if has_fields else ()),
             *windows,
             *([f"Take {stored}.", *motion.DESCRIPTION][bool(has_pairs) :] if source.encoder == MOTION else own),
         ]
@@ -92,6 +111,12 @@ def _decoding_steps(features: FeatureSpec) -> list[str]:
         "jpeg": [f"Compress each as a JPEG of quality {rgb.jpeg_quality} with 4:2:0 chroma (libjpeg), and decode it."],
         "h264": [f"Compress them with x264 at CRF {rgb.h264_crf} in yuv420p, and decode them."],
     }
+    return [*_sampling_steps(features), *compression[rgb.codec]]
+
+
+def _sampling_steps(features: FeatureSpec) -> list[str]:
+    """Describe these frames before their compression, which are those that flow is computed from."""
+    rgb = features.rgb
     times = f"i / {rgb.fps:.10g} s, for i = 0, 1, ... before the end of the file"
     if rgb.max_frames:
         times = "1 ms after the start of the bursts floor((2 i + 1) b / 2 f), for i from 0 to f - 1"
@@ -109,7 +134,6 @@ def _decoding_steps(features: FeatureSpec) -> list[str]:
         f"Scale them to {_stored_size(features)}. Use FFmpeg's scaler with area interpolation, from the decoded frame "
         "to bgr24 in one pass, and then order the channels as RGB.",
         *[hdr] * (curve != "none"),
-        *compression[rgb.codec],
     ]
 
 
@@ -141,7 +165,6 @@ def _stored_size(features: FeatureSpec) -> str:
 def _pair_steps(features: FeatureSpec, clip_s: float) -> list[str]:
     """Describe the flow of `gblend.pipelines.decoding.pair_sampler`."""
     flow, rate = features.flow, f"{PAIR_RATE_HZ:g}"
-    jpeg = f", compress it as a JPEG of quality {flow.jpeg_quality}, and decode it" if flow.codec == "jpeg" else ""
     starts = f"Pair i = 0, 1, ... begins at i / {rate} s."
     thinning = (
         f" While more than {flow.pairs} pairs have all sampling times before {clip_s:.10g} s, keep every second pair "
@@ -166,9 +189,7 @@ def _pair_steps(features: FeatureSpec, clip_s: float) -> list[str]:
         "both halves of its samples, rounded down; t is the difference of their mean presentation times.",
         f"Compute the flow between them by {flow.algorithm} with {flow.parameters}, and multiply it by "
         f"{flow.downscale} / ({rate} t).",
-        f"Round {-flow.bound_px:g} to {flow.bound_px:g} px to the levels 0 to 255, in a gray image with the horizontal "
-        f"component above the vertical one{jpeg}. Enlarge each component to the size of a stored frame (OpenCV's "
-        "INTER_LINEAR, in uint8), and map it back to pixels.",
+        f"{level_step(flow)}, and map it back to pixels.",
     ]
 
 
@@ -181,7 +202,7 @@ def _window_steps(trained: TrainedNetwork) -> list[str]:
     length_s = max(inputs.clip_lengths_s(trained.model.modalities)[0], 1 / fps)
     return [
         "A video lasts until the end of its last frame. "
-        f"If the file lasts d > {longest_s:.10g} s, cut it into k = min({Views().windows_in_time}, "
+        f"If the file lasts d > {longest_s:.10g} s, cut it into k = min({VIEWS}, "
         f"ceil(d / w - 0.001)) windows of {length_s:.10g} s = w. "
         "Window j, from 0, starts at (j + 0.5) d / k - w / 2, kept within 0 and d - w. "
         f"Round that down to a multiple of 1 / {fps:.10g} s, but up for the last window. From there on, it has up to "
@@ -213,14 +234,82 @@ def _choosing_steps(source: EmbeddingSource, features: FeatureSpec) -> list[str]
 
 def describe_frames(trained: TrainedNetwork) -> list[str]:
     """Return the steps from a file to the input of a model that reads frames itself."""
-    window, views = trained.config.input, Views().windows_in_time
+    window = trained.config.input
     resize = f"Resize them to a short side of {window.scale_px} px with OpenCV's INTER_AREA; round the longer side."
-    sampling = (
-        f"Their stride is {window.frame_step}, and after the end, the last frame repeats. With m as the last frame at "
-        f"which a whole window can start, or 0, window j starts at floor(j m / {views - 1})."
+    return [
+        *_decoding_steps(trained.inputs.features),
+        *([resize] if window.scale_px else []),
+        _crop_step(window),
+        f"Cut {VIEWS} windows of {window.frames} frames. {_frame_numbers(trained)}",
+        *_audio_window_steps(trained),
+    ]
+
+
+def describe_flow(trained: TrainedNetwork) -> list[str]:
+    """Return the steps from a file to the input of a model that reads flow itself. If there are none, warn."""
+    features = trained.inputs.features
+    if reason := why_undescribed(features):
+        _warn_of_missing_steps("the input flow", reason)
+        return []
+    window = trained.config.input
+    resize = (
+        f"Resize each component to a short side of {window.scale_px} px with OpenCV's INTER_AREA, in uint8; round the "
+        "longer side."
     )
+    return [
+        *_sampling_steps(features),
+        *field_steps(features),
+        *([resize] if window.scale_px else []),
+        _crop_step(window),
+        f"Cut {VIEWS} windows of {window.frames} fields. {_field_numbers(trained)}",
+        f"Map level u to (2 u / 255 - 1) B pixels of the window, with B = {trained.spec.flow.bound_px:.10g}.",
+        *_audio_window_steps(trained),
+    ]
+
+
+def _crop_step(window: InputConfig) -> str:
+    return f"Crop the central {window.crop_px} x {window.crop_px} px, at a rounded offset."
+
+
+def _frame_numbers(trained: TrainedNetwork) -> str:
+    window = trained.config.input
     if window.frame_sampling == "segments":
-        sampling = f"Of n frames, frame i of window j is number floor((i + (j + 0.5) / {views}) n / {window.frames})."
+        return f"Of n frames, frame i of window j is number {_in_segments(window, 'n')}."
+    stride = f"Their stride is {window.frame_step}, and after the end, the last frame repeats."
+    if "flow" in trained.model.modalities:
+        return f"{stride} {_start_among_fields(trained)} In a file without fields, count n in place of f."
+    return (
+        f"{stride} With m as the last frame at which a whole window can start, or 0, window j starts at "
+        f"floor(j m / {VIEWS - 1})."
+    )
+
+
+def _field_numbers(trained: TrainedNetwork) -> str:
+    window = trained.config.input
+    if window.frame_sampling == "consecutive":
+        return (
+            f"Their stride is {window.frame_step}. {_start_among_fields(trained)} From number n - 1 on, a field has "
+            f"the level {STILL_LEVEL} everywhere; other numbers beyond the last field repeat that field."
+        )
+    if window.segment_flow == "own-segments":
+        return f"Field i of window j is number {_in_segments(window, 'f')}."
+    return f"Field i of window j is number min(f - 1, {_in_segments(window, 'n')})."
+
+
+def _in_segments(window: InputConfig, count: str) -> str:
+    return f"floor((i + (j + 0.5) / {VIEWS}) {count} / {window.frames})"
+
+
+def _start_among_fields(trained: TrainedNetwork) -> str:
+    window = trained.config.input
+    return (
+        f"Of n frames, there are f = n - {trained.inputs.features.flow.stride} flow fields, and with "
+        f"m = max(0, f - {1 + (window.frames - 1) * window.frame_step}), window j starts at floor(j m / {VIEWS - 1})."
+    )
+
+
+def _audio_window_steps(trained: TrainedNetwork) -> list[str]:
+    window = trained.config.input
     audio = {
         "stretch": f"the window's time, interpolated linearly to {window.mel_frames} frames",
         "exact": f"{window.mel_frames} hops from the start of the window",
@@ -231,10 +320,6 @@ def describe_frames(trained: TrainedNetwork) -> list[str]:
         "The waveform of a window covers the same time as its log-mel would, in the audio that remains.",
     ]
     return [
-        *_decoding_steps(trained.inputs.features),
-        *([resize] if window.scale_px else []),
-        f"Crop the central {window.crop_px} x {window.crop_px} px, at a rounded offset.",
-        f"Cut {views} windows of {window.frames} frames. {sampling}",
         f"Log-mel is that of {audio}. Average the probabilities of the windows.",
         *(waveform if "waveform" in trained.model.modalities else []),
     ]
