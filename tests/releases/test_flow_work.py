@@ -69,7 +69,7 @@ def test_a_finished_run_predicts_as_before_and_gets_the_warnings_with_its_scores
 
 @pytest.mark.release
 def test_so_does_its_score_on_files(capsys):
-    assert BLIND in printed_by("evaluate --run finished --videos videos/test --out files.json", capsys)
+    assert BLIND in printed_by("evaluate --run finished --data videos/test --out files.json", capsys)
 
 
 def test_a_stopped_run_ends_as_the_uninterrupted_one(capsys):

@@ -43,7 +43,9 @@ def cut_windows(clip: dict[str, Any], network: Any, *, views: int, crops: str) -
                 elif name in ("rgb", "flow"):
                     frames = np.arange(start, start + span, size.frame_step)
                     if size.frame_sampling == "segments":
-                        frames = (np.arange(size.frames) + (view + 0.5) / views) * len(whole[name]) // size.frames
+                        count = len(whole[name]) + (network.features.flow.stride if name == "flow" else 0)
+                        frames = (np.arange(size.frames) + (view + 0.5) / views) * count // size.frames
+                        frames = frames.clip(max=len(whole[name]) - 1)
                     left = round(position * (whole[name].shape[-1] - size.crop_px))
                     window[name] = whole[name][frames.astype(int), ..., left : left + size.crop_px]
                 elif name == "logmel":

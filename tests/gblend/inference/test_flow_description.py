@@ -23,7 +23,7 @@ SMALLER = {"input.scale_px": 24, "input.crop_px": 20, "input.frames": 3}
 SEGMENTS = {"input.frame_sampling": "segments", "input.mel_alignment": "clip"}
 
 TOLERANCE = 1e-3
-"""Of probabilities. The program rounds in other places than gblend, which moves a few pixels by a level."""
+"""Of probabilities. The program rounds in other places than gblend, which may move a few pixels by a level."""
 
 
 def write_curve(path, *, rate_hz, seconds=1.3):
