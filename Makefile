@@ -55,7 +55,7 @@ demo-keypad: install
 		--modalities rgb logmel --rgb.fps 10 --rgb.short-side-px 25
 	$(VENV)/bin/gblend compare gblend/demo/keypad_settings.json --data $(KEYPAD)/data --out $(KEYPAD)/comparison \
 		--blend.first-epochs 2 --blend.next-epochs 2 --blend.probe-end last \
-		--methods uni:rgb uni:logmel naive equal online probe-free --seeds $(SEEDS)
+		--methods uni:rgb uni:logmel naive equal online --seeds $(SEEDS)
 
 # The type checker uses one core for a minute, so the tests begin beside it.
 test: venv

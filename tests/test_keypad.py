@@ -7,32 +7,40 @@ import sys
 import numpy as np
 import pytest
 
+from gblend.demo.keypad_jobs import SCHEDULE
 from gblend.jobs.cli import main
-from gblend.runs.finished_runs import read_run
+from gblend.runs.finished_runs import read_runs
 from tests.support.paths import ROOT
 
-MIN_LOSS = 0.097 - 3 * 0.022
-"""Over the guide's five seeds, the frames lead naive training by this mean and standard deviation. ``probe-free``
-exceeds half of that loss by 0.068, which is four of its standard deviations."""
+MIN_LOSS = 0.103 - 2 * 0.048
+"""Over the tutorial's five sets of videos, the frames lead naive training by this mean and standard deviation."""
+
+MIN_GAIN = 0.078 - 2 * 0.027
+"""The same for the lead of ``online`` over equal weights."""
+
+HEADS = {"uni:rgb": "rgb", "naive": "fused", "equal": "fused", "online": "fused"}
 
 
 @pytest.mark.slow
 @pytest.mark.in_process
-def test_joint_training_hurts_and_probe_free_recovers_half_of_the_loss(tmp_path):
+def test_joint_training_hurts_and_online_beats_equal_weights(tmp_path, capsys):
     make = ["make", "--dry-run", "--no-print-directory", "--old-file=install", "demo-keypad", f"KEYPAD={tmp_path}"]
     lines = subprocess.check_output(make, cwd=ROOT, text=True).replace("\\\n", "").splitlines()
     compose, manifest, preprocess, compare = (shlex.split(line)[1:] for line in lines)
-    compare[compare.index("--methods") + 1 :] = ["uni:rgb", "naive", "probe-free", "--seeds", "0"]
+    assert SCHEDULE in shlex.join(compare)
+    compare[1] = str(ROOT / compare[1])
+    compare[compare.index("--methods") + 1 :] = [*HEADS, "--seeds", "0"]
     subprocess.run([sys.executable, *compose], cwd=ROOT, check=True)
     assert [*map(main, (manifest, preprocess, compare))] == [0, 0, 0]
+    assert "warning" not in capsys.readouterr().err
 
-    accuracy = {}
-    for name, head in {"uni-rgb": "rgb", "naive": "fused", "probe-free": "fused"}.items():
-        run = read_run(f"{tmp_path}/comparison/runs/{name}-s0")
-        assert run.history[-1].train[head].value > 0.9
-        accuracy[name] = run.result.scores["test"][head].value
-    loss = accuracy["uni-rgb"] - accuracy["naive"]
-    assert loss > MIN_LOSS
-    assert accuracy["probe-free"] - accuracy["naive"] > loss / 2
-    estimates = read_run(f"{tmp_path}/comparison/runs/probe-free-s0").estimates
-    assert estimates[0].heads[np.mean([each.weights for each in estimates], axis=0).argmin()] == "logmel"
+    runs = {run.result.method: run for run in read_runs(f"{tmp_path}/comparison")}
+    for method, head in HEADS.items():
+        assert runs[method].history[-1].train[head].value > 0.9
+        # The audio leaves two candidates, and guessing scores 0.1.
+        assert min(score.value for score in runs[method].result.scores["test"].values()) > 0.4
+    accuracy = {method: runs[method].result.scores["test"][head].value for method, head in HEADS.items()}
+    assert accuracy["uni:rgb"] - accuracy["naive"] > MIN_LOSS
+    assert accuracy["online"] - accuracy["equal"] > MIN_GAIN
+    first = runs["online"].estimates[0]
+    assert first.heads[np.argmin(first.weights)] == "logmel"
