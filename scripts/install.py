@@ -68,7 +68,6 @@ for folder in (*parts, *PIL.__path__, "gblend", "jobs", "pipelines"):
 """They run side by side, import what jobs import at their start, and compile the packages that load parts later."""
 
 LIST_SETTINGS = """
-import importlib.metadata
 import json
 from pip._internal.commands import create_command
 parser = create_command("install").parser

@@ -1,6 +1,8 @@
 """The audio encoder of the keypad demo, which its settings name as ``module:name``, like a custom one."""
 
-from torch import nn
+from torch import Tensor, nn
+
+from gblend.errors import InputError
 
 MEL_FRAMES = 48
 """Must be the setting ``input.mel_frames``."""
@@ -28,3 +30,13 @@ class AudioMlp(nn.Sequential):
             # PyTorch's default has a third of this variance, so the features would shrink with each layer.
             nn.init.kaiming_uniform_(layer.weight, nonlinearity="linear")
         super().__init__(nn.Flatten(), nn.BatchNorm1d(input_dim, affine=False), first, nn.ReLU(), second, nn.ReLU())
+
+    def forward(self, input: Tensor) -> Tensor:
+        """Return the features of spectrograms (batch, channels, frames, bands)."""
+        frames, bands = input.shape[-2:]
+        if (frames, bands) != (MEL_FRAMES, MEL_BANDS):
+            raise InputError(
+                f"the demo's encoder reads {MEL_FRAMES} frames of {MEL_BANDS} mel bands, got {frames} of {bands}; "
+                f"use --input.mel-frames {MEL_FRAMES} and the default --logmel.recipe, or another encoder"
+            )
+        return super().forward(input)

@@ -32,6 +32,8 @@ from gblend.process.logs import RESULT
 from gblend.process.machine_limits import is_on_cluster
 from gblend.process.progress import progress
 from gblend.results.text_format import aligned, decimal
+from gblend.runs.finished_runs import read_run
+from gblend.runs.flow_notes import flow_notes
 from gblend.runs.identity.leaks import file_leaks
 from gblend.runs.identity.seen_clips import ScoredClips
 from gblend.runs.trained_network import in_precision, load_trained
@@ -118,6 +120,7 @@ def evaluate_events(
     notes = [
         *filter(None, [trained.result.unfinished]),
         *trained.precision_notes,
+        *flow_notes([read_run(trained.directory)]),
         *found.notes,
         *source_videos.missing_notes(found.events),
         *unread,

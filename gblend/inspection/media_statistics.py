@@ -82,8 +82,11 @@ def measure_media(data: str, info: DatasetInfo, index: ClipIndex) -> MediaStatis
             values["motion_px"].append(float(np.linalg.norm(flow_px, axis=-1).mean()))
             is_clipped = np.abs(flow_px).max(axis=-1) >= CLIPPED * info.features.flow.bound_px
             values["clipped_flow"].append(100 * float(is_clipped.mean()))
-            if info.features.flow.pairs is None:
-                repeated_fractions.append(repeated_fraction(decode_middle_fields(clip, info.features)))
+            # Earlier formats have empty fields for any slow source, also without repeats.
+            if info.features.flow.pairs is None and info.features.rules.has_steady_flow:
+                noise_px = NOISE_LEVELS * 2 * info.features.flow.bound_px / 255
+                fields_px = decode_middle_fields(clip, info.features)
+                repeated_fractions.append(repeated_fraction(fields_px, noise_px=noise_px))
         if clip.logmel is not None:
             values["loudness"].append(float(recorded_logmel(clip, info.features).mean()))
         if clip.height:
@@ -129,15 +132,13 @@ def decode_flow(clip: StoredClip, position: int, spec: FeatureSpec) -> Float32[n
 
 
 def decode_middle_fields(clip: StoredClip, spec: FeatureSpec) -> Fields:
-    """Decode `MAX_FIELDS` consecutive flow fields at a low resolution, and without the noise of their storage."""
+    """Decode `MAX_FIELDS` consecutive flow fields at a low resolution."""
     reader = ImageReader(clip, "flow", spec)
     first = max(0, (len(reader) - MAX_FIELDS) // 2)
     step = max(1, min(spec.flow.stored_size(clip.height, clip.width)) // COARSE_SIDE_PX)
     images = (np.asarray(reader.decode(at)) for at in range(len(reader))[first : first + MAX_FIELDS])
     levels = np.stack([image[:, ::step, ::step] for image in images], dtype=np.float32)
-    flow_px = flow_to_pixels(np.moveaxis(levels, 1, -1), spec.flow.bound_px)
-    noise_px = NOISE_LEVELS * 2 * spec.flow.bound_px / 255
-    return np.where(np.abs(flow_px) > noise_px, flow_px, 0)
+    return flow_to_pixels(np.moveaxis(levels, 1, -1), spec.flow.bound_px)
 
 
 def recorded_logmel(clip: StoredClip, spec: FeatureSpec) -> Float32[np.ndarray, "frames mels"]:

@@ -34,17 +34,23 @@ MIN_FRACTION = 0.1
 """Fewer gaps, or fewer empty fields among those within motion, are no pattern."""
 
 
-def repeated_fraction(flow_px: Fields) -> float:
+def repeated_fraction(flow_px: Fields, *, noise_px: float = 0.0) -> float:
     """Return which fraction of the fields within motion is empty because of repeats, or 0 if they have no pattern.
+
+    Displacements of up to ``noise_px`` count as none.
 
     >>> def pan(*speeds_px):
     ...     return np.array(speeds_px, float)[:, None, None, None] * np.ones((8, 8, 2))
     >>> repeated_fraction(pan(3, 0, 3, 3, 0, 3, 3, 3)), repeated_fraction(pan(2, 2, 0, 0, 2, 2, 0, 0, 2, 2))
     (0.25, 0.0)
     """
+    flow_px = np.where(np.abs(flow_px) > noise_px, flow_px, 0)
     motion_px = np.linalg.norm(flow_px, axis=-1).mean(axis=(1, 2))
+    # A steady motion at the level of the noise comes and goes.
+    is_distinct = np.abs(flow_px).max(axis=(1, 2, 3)) > 2 * noise_px
+    gaps = [gap for gap in _find_gaps(motion_px) if is_distinct[gap.start - 1] and is_distinct[gap.stop]]
     # A motion that turns around also has a gap, and so has the noise that each key frame adds to a still scene.
-    gaps = [gap for gap in _find_gaps(motion_px) if _has_same_direction(flow_px[gap.start - 1], flow_px[gap.stop])]
+    gaps = [gap for gap in gaps if _has_same_direction(flow_px[gap.start - 1], flow_px[gap.stop])]
     single_fields = {gap.stop for gap in gaps} & {gap.start - 1 for gap in gaps}
     repeats = [gap for gap in gaps if len(gap) == 1 or single_fields & {gap.start - 1, gap.stop}]
     empty = {position for gap in repeats for position in gap}

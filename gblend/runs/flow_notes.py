@@ -33,7 +33,7 @@ FROZEN_LAYER = (
     f"{_BLIND}, and stays frozen in work that began with 0.12.0 or earlier; train with another --out to train it."
 )
 
-UNTRAINED_LAYER = f"{_BLIND}, because the run has kept epoch 0; --keep-epoch-0 never keeps the trained layer."
+UNTRAINED_LAYER = f"{_BLIND}, because the run has kept epoch 0; to keep the trained layer, give --keep-epoch-0 never."
 
 EARLIER_FIELDS = (
     "Work that began with 0.12.0 or earlier gives some frames from segments the flow of an earlier frame; train with "

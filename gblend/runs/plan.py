@@ -2,6 +2,7 @@
 
 import logging
 import math
+from collections import defaultdict
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass, field, replace
 from functools import partial
@@ -202,9 +203,13 @@ def make_plan(
         )
     if config.blend.rivals == "former" and any(find_method(name).has_former_variant for name in unfinished):
         logger.warning("note: ogm-ge and mmpareto continue as 0.3.0 had them; the published ones need another --out")
-    variants = {repr(own): own for own in (with_own_settings(name, config) for name in unfinished)}
+    variants = defaultdict[str, list[str]](list)
+    for name in dict.fromkeys(unfinished):
+        variants[repr(with_own_settings(name, config))].append(name)
     start, leaks = _describe_source(loaded, config, data) if config.init and unfinished else ("", [])
-    networks = [_check_network(loaded, own, compute, unfinished) for own in variants.values()]
+    networks = [
+        _check_network(loaded, with_own_settings(names[0], config), compute, names) for names in variants.values()
+    ]
     padding = short_clip_notes(data, config.input, modalities) if unfinished else []
     repeats = repetition_notes([run.spec for run in runs if not run.is_finished], config, loaded, data=data)
     mirrored = [note for name in unfinished for note in mirrored_class_notes(name, config, loaded)]
@@ -351,7 +356,7 @@ def _run_facts(loaded: RunData, networks: Sequence[_CheckedNetwork]) -> RunFacts
 def _check_network(
     loaded: RunData, config: TrainConfig, compute: ComputeConfig, methods: Sequence[str]
 ) -> _CheckedNetwork:
-    """Make the model once, so that an invalid one fails before a worker starts."""
+    """Make the model of the methods with these settings once, so that an invalid one fails before a worker starts."""
     network = start_model(loaded, config, seed=0).model
     require_audio_rate(network, loaded.spec)
     for modality, encoder in network.encoders.items():
@@ -361,8 +366,7 @@ def _check_network(
                 f"of a window are repeated, which hides motion; a new run needs --input.frames {encoder.fewest_frames}"
             )
     trains_encoders = any(each.requires_grad for each in network.encoders.parameters())
-    own_methods = [name for name in dict.fromkeys(methods) if with_own_settings(name, config) == config]
-    for name in () if trains_encoders else own_methods:
+    for name in () if trains_encoders else methods:
         if find_method(name).changes_only_encoders:
             problem = f"method {name} acts on the encoders, which are frozen; use --model.encoders.trained all"
             if config.model.fine_tunes_loaded:
@@ -381,7 +385,7 @@ def _check_network(
         has_whisper=has_whisper,
         trains_encoders=trains_encoders,
         trains_batch_norm=bool(trained_norms(network)),
-        flow_notes=tuple(planned_flow_notes(network, config, own_methods)),
+        flow_notes=tuple(planned_flow_notes(network, config, methods)),
     )
 
 

@@ -102,7 +102,7 @@ def former_rule_notes(out: str, trials: Sequence[Trial]) -> list[str]:
         settings = with_defaults(nest_settings(begun.settings | rules | trial.trial_config.settings))
         if PASS_WINDOWS in rules and settings["min_epoch_steps"]:
             with_passes.append(trial)
-        if may_have_flow_notes(settings):
+        if may_have_flow_notes(settings) or settings["model"]["head_init"] == "regression":  # That may keep epoch 0.
             with_flow.append(trial)
     return [*repeated_window_notes(_finished_runs(with_passes)), *flow_notes(_finished_runs(with_flow))]
 

@@ -33,6 +33,11 @@ def test_motions_and_pauses_of_several_fields_are_no_repeats(lengths, speed_px, 
     assert repeated_fraction(flow_of(speed_px * is_moving, seed)) == 0
 
 
+@given(speeds_px=st.lists(st.floats(0.25, 0.5), min_size=FIELDS, max_size=FIELDS))
+def test_a_motion_at_the_level_of_the_noise_has_no_repeats(speeds_px):
+    assert repeated_fraction(np.array(speeds_px)[:, None, None, None] * np.ones((8, 8, 2)), noise_px=0.3) == 0
+
+
 @given(period=st.floats(3, 30), phase=st.floats(0, 1), speed_px=SPEEDS_PX, seed=SEEDS)
 def test_a_motion_to_and_fro_has_no_repeats(period, phase, speed_px, seed):
     speeds_px = speed_px * np.sin(2 * np.pi * (phase + np.arange(FIELDS) / period))

@@ -6,6 +6,7 @@ import torch
 from gblend.demo import keypad
 from gblend.demo.audio_mlp import AudioMlp
 from gblend.demo.keypad_jobs import SETTINGS, Accuracies, Summary
+from gblend.errors import InputError
 
 
 @pytest.fixture(autouse=True)
@@ -62,4 +63,6 @@ def test_the_encoder_keeps_the_name_and_the_layers_that_stored_runs_have():
         "4.weight": (128, 128),
         "4.bias": (128,),
     }
-    assert encoder(torch.randn(3, 1, 40, SETTINGS["input"]["mel_frames"])).shape == (3, encoder.output_dim)
+    assert encoder(torch.randn(3, 1, SETTINGS["input"]["mel_frames"], 40)).shape == (3, encoder.output_dim)
+    with pytest.raises(InputError, match=r"got 32 of 40; use --input\.mel-frames 48"):
+        encoder(torch.randn(3, 1, 32, 40))

@@ -8,8 +8,9 @@ import pytest
 
 import gblend as gb
 from gblend.jobs.cli import main
-from gblend.schemas import FlowSpec, RgbSpec
+from gblend.schemas import FeatureSpec, FlowSpec, RgbSpec
 from tests.support.media import steady, write_media
+from tests.support.small_jobs import config, run
 
 SCENE = cv2.resize(np.random.default_rng(0).integers(256, size=(8, 40, 3), dtype=np.uint8), (200, 40))
 
@@ -63,3 +64,10 @@ def test_other_videos_the_advised_rate_and_fields_that_are_not_consecutive_get_n
     findings, count = inspect(videos, tmp_path, capsys, **settings)
     assert count == 0
     assert "repeat" not in findings
+
+
+def test_the_empty_fields_of_an_earlier_format_are_not_blamed_on_the_video(tmp_path):
+    write_media(tmp_path / "a.mkv", pts_s=steady(1.2, 10), image=lambda at: SCENE[:, 3 * at :][:, :48].copy())
+    features = FeatureSpec(modalities=("flow",), rgb=RgbSpec(short_side_px=40), format_version=9)
+    run(config(tmp_path, tmp_path, ["a.mkv"], features=features))
+    assert not any("repeat" in finding for finding in gb.Dataset(tmp_path / "data").summary().findings)
