@@ -182,12 +182,13 @@ def _require_features(stored: FeatureSpec, run: RunDatasetInfo, data: str) -> No
     """Raise one `InputError` for all modalities that were computed in another way, so that one repetition suffices."""
     # Formats differ only in files that older ones misread, so a run can be scored on data of another format.
     wanted = replace(run.features, format_version=stored.format_version)
-    differences = {
+    differences: dict[StoredModality, list[str]] = {
         name: described_differences(stored.describe(name), wanted.describe(name), places=("there", "in the run"))
         for name in STORED_MODALITIES
         if name in run.modalities and name not in run.columns
     }
-    if not (other := [name for name in differences if differences[name]]):
+    other: list[StoredModality] = [name for name in differences if differences[name]]
+    if not other:
         return
     flags = to_flags({setting: value for name in other for setting, value in _changes(stored, wanted, name).items()})
     settings = " ".join(flags) or "the settings in the run's inputs.json"

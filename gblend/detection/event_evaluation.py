@@ -120,7 +120,7 @@ def evaluate_events(
     notes = [
         *filter(None, [trained.result.unfinished]),
         *trained.precision_notes,
-        *flow_notes([read_run(trained.directory)]),
+        *flow_notes([read_run(run)]),
         *found.notes,
         *source_videos.missing_notes(found.events),
         *unread,

@@ -11,6 +11,7 @@ from gblend.process.logs import redirect_log
 from gblend.runs.finished_runs import read_run
 from gblend.storage.documents import read_lines
 from gblend.training.step import set_modes
+from tests.support.cases import share
 from tests.support.encoder_kinds import CLASSES, KINDS, write_still_videos
 from tests.support.trained_runs import history_of, parameters
 
@@ -74,13 +75,7 @@ def test_a_rate_near_zero_keeps_epoch_0_and_a_real_one_changes_the_announced_lay
 
 
 @pytest.mark.parametrize("trained", ["last-blocks", "norms"])
-@pytest.mark.parametrize(
-    "name",
-    [
-        *(name for name in KINDS if name.startswith("timm")),
-        *(pytest.param(name, marks=pytest.mark.release) for name in KINDS if name.startswith("torchvision")),
-    ],
-)
+@pytest.mark.parametrize("name", share([name for name in KINDS if name.startswith(("timm", "torchvision"))], 3))
 def test_each_component_of_flow_gets_its_own_gradient_through_the_frozen_blocks(name, trained, tmp_path, monkeypatch):
     monkeypatch.setenv("TORCH_HOME", str(tmp_path))
     of_frames = KINDS[name].config(tmp_path / "encoder").model.encoders

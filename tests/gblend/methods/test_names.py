@@ -17,6 +17,7 @@ OTHER_MEANINGS = {
     "gblend/report/confusion_figure.py": {"equal"},  # The aspect ratio.
     "pipelines/sources/crema_d.py": {"ogm-ge"},  # The split of that paper.
     "gblend/embedding/sentence_model.py": {"linear"},  # A layer.
+    "gblend/demo/audio_mlp.py": {"linear"},  # The gain of an initialization.
     "gblend/search/sampling.py": {"linear"},  # A scale.
     "jobs/demo.py": {*BUILT_IN, "uni:rgb", "uni:flow", "uni:logmel"},  # It names its methods, as a user would.
     "gblend/demo/keypad_jobs.py": {"uni:rgb", "naive", "equal", "online"},  # Likewise.
