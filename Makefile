@@ -99,6 +99,7 @@ $(INSTALL) --target $(BOUNDS_VENV)/moto -c constraints.txt 'moto[server]'
 endef
 
 define run_commands
+$(BOUNDS_VENV)/bin/python -m tests.support.launched_head
 $(BOUNDS_VENV)/bin/python -m tests.support.installed_chain $(BOUNDS_VENV)/moto
 $(BOUNDS_VENV)/bin/python -m tests.support.submitted_chain
 endef

@@ -2,6 +2,8 @@
 #
 #   docker build -f jobs/cluster/Dockerfile -t REGISTRY/gblend:cpu .
 #   docker build -f jobs/cluster/Dockerfile -t REGISTRY/gblend:gpu --build-arg BASE=rayproject/ray:2.61.0-py311-gpu .
+#   docker push REGISTRY/gblend:cpu
+#   docker push REGISTRY/gblend:gpu
 #
 # The image keeps the Ray of its base, which may be 2.55 or newer. Give the RayJobs the same rayVersion.
 # All nodes of a cluster must have the same Python and Ray, so both bases differ in their platform alone. PyTorch's

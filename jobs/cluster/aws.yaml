@@ -13,6 +13,7 @@
 # ACCOUNT  and two instance profiles; where one is given, Ray makes no role of its own. gblend-head may start machines:
 #          the managed policy AmazonEC2FullAccess, or less, and iam:PassRole on the role of gblend-node. Both may list,
 #          read, write and delete in your bucket: jobs start on the head node and check data and runs there.
+#          For an image in ECR, both also need the managed policy AmazonEC2ContainerRegistryReadOnly.
 cluster_name: gblend
 max_workers: 20
 idle_timeout_minutes: 10
@@ -26,8 +27,9 @@ auth:
   ssh_user: ubuntu
 
 # The token made by `ray get-auth-token --generate`, the same on all nodes and on the machine that submits.
+# Keep the `~` of the key: with any other key, Ray 2.61 adds a mount of its own, and Docker refuses two at one path.
 file_mounts:
-  /home/ray/.ray/auth_token: ~/.ray/auth_token
+  ~/.ray/auth_token: ~/.ray/auth_token
 
 docker:
   image: REGISTRY/gblend:cpu
@@ -74,9 +76,11 @@ available_node_types:
       BlockDeviceMappings:
         - {"DeviceName": /dev/sda1, "Ebs": {"VolumeSize": 200, "VolumeType": gp3}}
 
-# On the machine, before the image: a user who may call Docker.
+# On the machine, before the image: a user who may call Docker. Ray only runs `docker pull`, so a private registry needs
+# a login here. This one is for ECR, whose REGISTRY is ACCOUNT.dkr.ecr.us-west-2.amazonaws.com.
 initialization_commands:
   - sudo usermod -aG docker $USER
+  # - aws ecr get-login-password --region us-west-2 | docker login --username AWS --password-stdin REGISTRY
 
 # Everything is in the image but what the autoscaler calls AWS with.
 setup_commands: []

@@ -57,7 +57,10 @@ spec:
         labels: {gblend-gpu: "yes"}  # keeps work for CPUs away
         # Ray's name of the GPUs, such as A10G. Without it, the autoscaler adds no pod for --accelerator-type.
         resources: {"accelerator_type:GPU_TYPE": "1"}
-        replicas: 4
+        # KubeRay starts the job only when all replicas run, so with 0, a wrong path costs no GPU. The search then asks
+        # for its pods. Raise it for another entrypoint, for an elastic run (--min-workers), or without
+        # --max-concurrent: such jobs count only on the pods that exist.
+        replicas: 0
         minReplicas: 0
         maxReplicas: 4
         rayStartParams: {}

@@ -22,6 +22,7 @@ from ray.core.generated.autoscaler_pb2 import ResourceRequestByCount
 from gblend.config import ComputeConfig
 from gblend.workers.placement import resources_of
 from tests.support.commands import assert_taken, commands_in, require_fitting_data
+from tests.support.launched_head import HOME, TOKEN_PATH
 from tests.support.paths import ROOT
 
 CLUSTER = ROOT / "jobs" / "cluster"
@@ -164,7 +165,18 @@ def test_all_nodes_of_the_aws_cluster_use_the_token_that_is_mounted():
     options = " ".join(aws()["docker"]["run_options"])
     (place,) = aws()["file_mounts"]
     assert "--env RAY_AUTH_MODE=token" in options
-    assert f"--env RAY_AUTH_TOKEN_PATH={place}" in options
+    assert f"--env RAY_AUTH_TOKEN_PATH={place.replace('~', HOME)}" in options
+
+
+def test_rays_launcher_mounts_the_token_once_into_the_container_of_the_head(tmp_path):
+    def launch(file):
+        line = [sys.executable, "-m", "tests.support.launched_head", str(file)]
+        return subprocess.run(line, cwd=ROOT, capture_output=True, text=True, check=False)
+
+    ended = launch(CLUSTER / "aws.yaml")
+    assert ended.returncode == 0, ended.stderr
+    (tmp_path / "twice.yaml").write_text(yaml.safe_dump(aws() | {"file_mounts": {TOKEN_PATH: "~/.ray/auth_token"}}))
+    assert f"has 2 mounts at {TOKEN_PATH}" in launch(tmp_path / "twice.yaml").stderr
 
 
 @pytest.mark.parametrize("path", RAYJOBS, ids=lambda path: path.stem)
@@ -200,6 +212,8 @@ def test_the_nodes_of_a_training_rayjob_hold_its_workers_and_those_of_a_search_t
     node = group["template"]["spec"]["containers"][0]["resources"]["limits"]
     assert flag["gpus"] * groups == node["nvidia.com/gpu"] * group["maxReplicas"]
     assert flag.get("max-concurrent", 1) == groups
+    # A search with --max-concurrent asks for its pods itself, after it has checked its inputs.
+    assert group["replicas"] == (0 if name == "tune" else group["maxReplicas"])
 
 
 def test_both_bases_of_the_image_have_the_pinned_ray_and_a_python_it_is_pinned_for():
