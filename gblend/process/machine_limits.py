@@ -22,6 +22,7 @@ __all__ = [
     "CLUSTER_CONFIG_FILE",
     "GPU_LABEL",
     "NodeLimits",
+    "NodeTypes",
     "can_add_nodes",
     "count_cores",
     "count_threads",
@@ -31,6 +32,7 @@ __all__ = [
     "limit_cpus",
     "read_gpu_limit",
     "read_node_limits",
+    "read_node_types",
     "visible_gpus",
     "within_cpu_limit",
 ]
@@ -139,6 +141,29 @@ class NodeLimits:
         return cls(cpus=cpus, gpus=gpus, gpus_are_labelled=labelled)
 
 
+@dataclass(frozen=True, kw_only=True, slots=True)
+class NodeTypes:
+    """The resources of the nodes that an autoscaler may run."""
+
+    head: Mapping[str, float]
+    workers: tuple[Mapping[str, float], ...]
+    """Each type occurs as often as its own limit allows."""
+    max_workers: int
+    """The limit of all types together."""
+
+    @classmethod
+    def of(cls, cluster: Mapping[str, Any]) -> "NodeTypes":
+        """Return the nodes of a cluster from its configuration."""
+        types = cluster["available_node_types"]
+        resources = {
+            name: {resource: float(amount) for resource, amount in node.get("resources", {}).items()}
+            for name, node in types.items()
+        }
+        workers = tuple(resources[name] for name, node in types.items() for _ in range(node.get("max_workers", 0)))
+        head = resources[cluster["head_node_type"]]
+        return cls(head=head, workers=workers, max_workers=cluster.get("max_workers", len(workers)))
+
+
 def can_add_nodes() -> bool:
     """Whether an autoscaler may add nodes, as far as the head node can tell. A private cluster of a job never grows."""
     if not os.environ.get("RAY_ADDRESS"):
@@ -154,7 +179,19 @@ def read_node_limits() -> NodeLimits | None:
 
 
 def read_gpu_limit() -> int | None:
-    """Return the most GPUs that the autoscaler of ``ray up`` may provide; None if that is unknown.
+    """Return the most GPUs that the autoscaler of ``ray up`` may provide; None if that is unknown."""
+    cluster = _read_described_cluster()
+    return None if cluster is None else NodeLimits.of(cluster).gpus
+
+
+def read_node_types() -> NodeTypes | None:
+    """Return the nodes that the autoscaler of ``ray up`` may run; None if they are unknown."""
+    cluster = _read_described_cluster()
+    return None if cluster is None else NodeTypes.of(cluster)
+
+
+def _read_described_cluster() -> Mapping[str, Any] | None:
+    """Return the configuration of a cluster that can grow, if it has the resources of all types of worker nodes.
 
     For machines of one's own, ``ray up`` records no resources. These are known only once the machines have joined.
     """
@@ -162,7 +199,7 @@ def read_gpu_limit() -> int | None:
     if cluster is None:
         return None
     worker_types = [node for node in cluster["available_node_types"].values() if node.get("max_workers", 0)]
-    return NodeLimits.of(cluster).gpus if all(node.get("resources") for node in worker_types) else None
+    return cluster if all(node.get("resources") for node in worker_types) else None
 
 
 def _read_cluster_config() -> Mapping[str, Any] | None:

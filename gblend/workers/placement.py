@@ -7,7 +7,7 @@ import torch
 
 from gblend.config import ComputeConfig
 from gblend.errors import InputError
-from gblend.process.machine_limits import count_cores, free_memory_bytes
+from gblend.process.machine_limits import NodeTypes, count_cores, free_memory_bytes
 from gblend.runs.plan import Plan
 from gblend.storage.shard_cache import GIB
 from gblend.storage.shared_memory import FREE_SHARE
@@ -162,6 +162,20 @@ def require_gpu_limit(gpus: float | None, compute: ComputeConfig) -> None:
         f"a run needs {needed:g} GPU{'s' if needed > 1 else ''}, and the autoscaler may grow the cluster to {gpus:g}; "
         f"{remedy}, or raise max_workers of a node type with GPUs in the file of `ray up`"
     )
+
+
+def count_workers_at_limit(types: NodeTypes, worker: Resources) -> int:
+    """Return the most workers for which an autoscaler is sure to find nodes.
+
+    If it may not add all nodes that suit them, the smallest ones count, because it does not prefer the largest.
+
+    >>> small, large = {"CPU": 2.0, "GPU": 1.0}, {"CPU": 6.0, "GPU": 4.0}
+    >>> clusters = [NodeTypes(head={}, workers=(small, small, large), max_workers=most) for most in (2, 3)]
+    >>> [count_workers_at_limit(types, {"CPU": 2.0, "GPU": 1.0}) for types in clusters]
+    [2, 5]
+    """
+    counts = sorted(filter(None, (count_fitting_workers([node], worker) for node in types.workers)))
+    return count_fitting_workers([types.head], worker) + sum(counts[: types.max_workers])
 
 
 def without_clips(nodes: Iterable[Resources], compute: ComputeConfig, plans: Sequence[Plan]) -> list[Resources]:

@@ -5,8 +5,6 @@ driver's node (`gblend.workers.group_relay`).
 
 After a failure, the driver starts a new group (`gblend.workers.restarts`). Ray Train could restart it, but it counts
 the failures of all tasks together, whatever their progress, and Ray 2.60 gives up if a worker is lost at the start.
-
-If only the driver is killed, Ray's controller of the group stays on the head node (200 MB) until the cluster ends.
 """
 
 import pickle
@@ -38,6 +36,7 @@ from gblend.workers.placement import resources_of
 from gblend.workers.process_group import torch_config
 from gblend.workers.ray_storage import ray_storage
 from gblend.workers.ray_worker import RayWorker, count_sharers
+from gblend.workers.resources import most_workers
 from gblend.workers.restarts import FailureKind, TaskError, with_restarts
 from gblend.workers.worker import Worker, WorkerProcess, WorkerTask, set_up_process
 from gblend.workers.worker_log import (
@@ -164,7 +163,7 @@ class RayGroup:
             scaling_config=ray.train.ScalingConfig(
                 num_workers=compute.world_size
                 if compute.min_workers is None
-                else (compute.min_workers, compute.world_size),
+                else (compute.min_workers, most_workers(compute)),
                 use_gpu=compute.gpus_per_worker > 0,
                 resources_per_worker=resources_of(compute),
             ),

@@ -11,7 +11,7 @@ import ray
 
 from gblend.config import ComputeConfig
 from gblend.errors import InputError
-from gblend.process.machine_limits import can_add_nodes, read_gpu_limit
+from gblend.process.machine_limits import can_add_nodes, read_gpu_limit, read_node_types
 from gblend.process.reservation import own_reservation
 from gblend.runs.plan import Plan
 from gblend.workers.in_trial import nodes_beside_trials, trial_bundles
@@ -19,6 +19,7 @@ from gblend.workers.placement import (
     Resources,
     amounts_text,
     count_fitting_workers,
+    count_workers_at_limit,
     require_gpu_limit,
     require_group_beside,
     require_readers,
@@ -84,6 +85,20 @@ def most_gpus() -> float | None:
     return None if limit is None else float(max(limit, sum(node.get("GPU", 0) for node in cluster_nodes())))
 
 
+def most_workers(compute: ComputeConfig) -> int:
+    """Return the number of workers that a group asks for. An elastic one stays within the limit of the autoscaler.
+
+    Ray Train requests all of them at once, and the autoscaler adds no node for a request that it cannot meet in full.
+    """
+    types = read_node_types()
+    if compute.min_workers is None or types is None:
+        return compute.world_size
+    worker = resources_of(compute)
+    # Nodes may have joined beside those of the autoscaler.
+    limit = max(count_workers_at_limit(types, worker), count_fitting_workers(cluster_nodes(), worker))
+    return min(limit, compute.world_size) if limit >= compute.min_workers else compute.world_size
+
+
 def count_runs_at_once(
     nodes: Sequence[Resources], compute: ComputeConfig, plans: Sequence[Plan], *, requested_runs: int | None
 ) -> tuple[int, str | None]:
@@ -114,6 +129,11 @@ def require_room(compute: ComputeConfig, *, spread: bool) -> None:
     is_beside_trial = compute.world_size > 1 and bool(trial_bundles())
     if can_add_nodes():
         require_gpu_limit(most_gpus(), compute)
+        if (most := most_workers(compute)) < compute.world_size:
+            logger.warning(
+                f"note: the run asks for {most} of its {compute.world_size} workers, because the autoscaler may grow "
+                "the cluster no further; for more, raise max_workers in the file of `ray up`"
+            )
         if is_beside_trial:
             logger.warning(
                 "note: workers start beside the trials of Ray Tune, and wait if those fill all nodes that the "

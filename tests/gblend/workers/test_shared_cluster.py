@@ -21,7 +21,15 @@ from gblend.process.machine_limits import count_cores, limit_cpus
 from gblend.process.reservation import Reservation
 from gblend.runs.plan import Plan, PlannedRun
 from gblend.workers.actor_pool import find_gpu_places, spread_rows
-from gblend.workers.resources import cluster_nodes, count_runs_at_once, free_nodes, most_gpus, require_room, wait_text
+from gblend.workers.resources import (
+    cluster_nodes,
+    count_runs_at_once,
+    free_nodes,
+    most_gpus,
+    most_workers,
+    require_room,
+    wait_text,
+)
 from tests.support.media import ordinary_clip
 
 NODES = {
@@ -97,6 +105,28 @@ def test_more_gpus_than_an_autoscaler_may_add_are_refused_before_it_starts_a_nod
             InputError, match="needs 8 GPUs, and the autoscaler may grow the cluster to 4; use --gpus 4"
         ):
             check(too_many)
+
+
+@pytest.mark.parametrize(
+    ("compute", "most"),
+    [
+        ({"workers": 8, "min_workers": 2, "gpus_per_worker": 1.0}, 4),
+        ({"workers": 8, "min_workers": 4, "gpus_per_worker": 1.0}, 4),
+        ({"workers": 40, "min_workers": 2, "cpus_per_worker": 3.0}, 8),
+        ({"workers": 4, "min_workers": 2, "gpus_per_worker": 1.0}, 4),
+        ({"workers": 40, "cpus_per_worker": 3.0}, 40),
+        ({"workers": 4, "min_workers": 2, "gpus_per_worker": 1.0, "accelerator_type": "T4"}, 2),  # They have joined.
+    ],
+)
+def test_an_elastic_run_asks_for_no_more_workers_than_an_autoscaler_may_add(
+    autoscaler, tmp_path, caplog, compute, most
+):
+    compute = ComputeConfig(**compute)
+    require_room(compute, spread=False)
+    assert most_workers(compute) == most
+    assert (f"asks for {most} of its {compute.workers} workers" in caplog.text) == (most < compute.workers)
+    (tmp_path / "ray_bootstrap_config.yaml").unlink()  # Nodes may join a fixed cluster at any time.
+    assert most_workers(compute) == compute.workers
 
 
 @pytest.mark.parametrize(
