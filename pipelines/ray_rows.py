@@ -13,6 +13,7 @@ An autoscaler starts machines for tasks that wait. These settings keep it from s
   machines. So no more tasks wait than the other machines have CPUs for. And if GPU machines have the label
   ``gblend-gpu: "yes"``, such tasks never run there (`NOT_ON_GPU_NODES`). On Kubernetes, only the label helps, because
   KubeRay does not tell a job how many machines it can add.
+- Ray Data asks for no spare machine (`request_no_spare_nodes`).
 """
 
 import logging
@@ -41,7 +42,7 @@ from gblend.process.logs import PROGRESS
 from gblend.process.machine_limits import GPU_LABEL, can_add_nodes, read_node_limits, within_cpu_limit
 from gblend.process.node_check import MISMATCH, mismatch_text, node_name
 from gblend.process.reservation import own_reservation
-from gblend.ray_internals.data import concurrency_options, request_cpu_nodes, reserve_nothing
+from gblend.ray_internals.data import concurrency_options, request_cpu_nodes, request_no_spare_nodes, reserve_nothing
 from gblend.storage.files import writing_as
 from gblend.storage.outputs import new_owner, revoke
 
@@ -241,6 +242,7 @@ def make_rows(
     context.enable_progress_bars = context.print_on_execution_start = False
     context.execution_no_progress_timeout_s = -1  # A row may take an hour. What hangs is ended clip by clip.
     context.memory_usage_poll_interval_s = None
+    request_no_spare_nodes(context)
     if not limits_memory:
         # It would limit the tasks to the CPUs that are there, or to a share of them if another job uses Ray Data.
         reserve_nothing(context)

@@ -1,13 +1,54 @@
 """Settings of Ray Data that older versions of Ray lack, or with which they fail."""
 
 import inspect
+from functools import cache
 from importlib import import_module
 from typing import Any
 
+from gblend.ray_internals.names import find
 from gblend.supported import minor_version
 
 NOISY_LOGGERS = ("ray.data._internal.progress", "ray.data._internal.execution.resource_manager")
 """They warn that progress bars are off, and in Ray 2.55 that the object store has its default size."""
+
+SPARE_RULE = "ray.data._internal.cluster_autoscaler.rate_based_cluster_autoscaler:select_over_utilized_shapes"
+"""Since Ray 2.61, it requests one more task or actor of each shape of resources that fills half of its nodes."""
+
+AUTOSCALER_FACTORY = "ray.data._internal.execution.streaming_executor:create_cluster_autoscaler"
+"""Makes the object that sends the requests of one dataset."""
+
+NO_SPARE_NODES = "gblend.no_spare_nodes"
+"""Key in the ``DataContext`` of the datasets for which `SPARE_RULE` is off."""
+
+
+def request_no_spare_nodes(context: Any) -> None:
+    """Keep the dataset with this ``DataContext`` from asking the autoscaler for nodes that it will not use.
+
+    `SPARE_RULE` ignores the limits of pools and datasets. Below the cluster's limit, a node then idles for the whole
+    job. At the limit, the autoscaler drops the whole request, also the nodes that it could add. Ray Data's requests by
+    throughput stay, and other datasets of the process keep the rule.
+    """
+    if find(SPARE_RULE) is not None and find(AUTOSCALER_FACTORY) is not None:
+        _wrap_autoscaler_factory()
+        context.set_config(NO_SPARE_NODES, True)
+
+
+@cache
+def _wrap_autoscaler_factory() -> None:
+    module, _, name = AUTOSCALER_FACTORY.partition(":")
+    create = find(AUTOSCALER_FACTORY)
+
+    def create_without_spare_rule(*arguments: Any, **options: Any) -> Any:
+        from ray.data import DataContext
+
+        autoscaler = create(*arguments, **options)
+        contexts = [each for each in (*arguments, *options.values()) if isinstance(each, DataContext)]
+        if any(context.get_config(NO_SPARE_NODES) for context in contexts):
+            # Only the rule reads this view of the nodes, and it selects no shape if the view is empty.
+            autoscaler._get_node_resources = dict
+        return autoscaler
+
+    setattr(import_module(module), name, create_without_spare_rule)
 
 
 def reserve_nothing(context: Any) -> None:

@@ -30,7 +30,7 @@ from gblend.data.stored_clip_dataset import BatchIndex, StoredClipDataset
 from gblend.errors import InputError
 from gblend.pipelines.node_expectations import PACKAGES, expect_packages
 from gblend.process.node_check import MISMATCH, checked_task, expect_gblend
-from gblend.ray_internals.data import reserve_nothing
+from gblend.ray_internals.data import request_no_spare_nodes, reserve_nothing
 from gblend.workers.resources import OPEN_SETS
 from gblend.workers.task_expectations import KnownDatasets, expect_dataset
 
@@ -76,6 +76,7 @@ class RayLoader:
         tasks = [_to_table(task) for task in join_batches(indices, readers=self._readers)]
         windows = ray.data.from_blocks(tasks)
         reserve_nothing(windows.context)  # There is only one step.
+        request_no_spare_nodes(windows.context)
         windows.context.execution_options.preserve_order = True
         windows.context.execution_options.resource_limits = ExecutionResources.for_limits(cpu=self._readers)
         windows.context.enable_progress_bars = False

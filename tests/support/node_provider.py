@@ -12,6 +12,8 @@ from tests.support.ray_worker import LIBRARIES, can_fork, forked_workers
 class ForkingProvider(FakeMultiNodeProvider):
     """Starts simulated nodes whose workers are forked, so that not each of them imports PyTorch."""
 
-    def _create_node_with_resources_and_labels(self, *arguments, **options):
+    def _create_node_with_resources_and_labels(self, node_config, tags, count, resources, labels):
+        # Ray's provider refuses a type that declares memory, as those of clouds do. The node reports this machine's.
+        resources = {name: amount for name, amount in resources.items() if name != "memory"}
         with self.lock, forked_workers(Path(os.environ["RAY_TMPDIR"]), LIBRARIES) if can_fork() else nullcontext():
-            super()._create_node_with_resources_and_labels(*arguments, **options)
+            super()._create_node_with_resources_and_labels(node_config, tags, count, resources, labels)

@@ -14,6 +14,7 @@ from unittest.mock import Mock
 
 import pytest
 import ray
+import ray.data
 import ray.train
 from ray.tune.schedulers import MedianStoppingRule
 
@@ -21,7 +22,9 @@ import gblend as gb
 from gblend.config import ComputeConfig
 from gblend.demo.ray_head import require_token_check
 from gblend.errors import ClusterError
+from gblend.pipelines.ray_rows import make_rows
 from gblend.process.reservation import Reservation
+from gblend.ray_internals.data import AUTOSCALER_FACTORY, NO_SPARE_NODES, SPARE_RULE, request_no_spare_nodes
 from gblend.ray_internals.submission import is_ray_client, read_reservation
 from gblend.ray_internals.train import GroupTrainer
 from gblend.ray_internals.tune import silent_progress
@@ -64,7 +67,7 @@ IS_CLIENT = "ray.util.client:ray.is_connected"
 PROGRESS_CALLBACK = "ray.tune.progress_reporter:TrialProgressCallback"
 READ_STORE = "ray.experimental.internal_kv:_internal_kv_get"
 UV_HOOK = "ray._private.ray_constants:RAY_ENABLE_UV_RUN_RUNTIME_ENV"
-OPTIONAL = (DATASETS_CALLBACK, IS_CLIENT, PROGRESS_CALLBACK, READ_STORE, UV_HOOK)
+OPTIONAL = (AUTOSCALER_FACTORY, DATASETS_CALLBACK, IS_CLIENT, PROGRESS_CALLBACK, READ_STORE, SPARE_RULE, UV_HOOK)
 
 
 @pytest.fixture
@@ -218,6 +221,33 @@ def test_a_search_replaces_no_progress_callback_if_tune_has_none(remove):
     assert isinstance(silent_progress()[0], pkgutil.resolve_name(PROGRESS_CALLBACK))
     remove(PROGRESS_CALLBACK)
     assert silent_progress() == []
+
+
+@pytest.mark.parametrize("name", [AUTOSCALER_FACTORY, SPARE_RULE])
+def test_a_ray_without_the_rule_for_spare_nodes_gets_no_patch(name, remove):
+    remove(name)
+    context = ray.data.DataContext()
+    request_no_spare_nodes(context)
+    assert context.get_config(NO_SPARE_NODES) is None
+
+
+def test_only_the_datasets_of_gblend_ask_for_no_spare_node(ray_session, monkeypatch):
+    """The rule finds the two CPUs of the cluster half full if it may see them."""
+    rule = pkgutil.resolve_name(SPARE_RULE)
+    selected = []
+
+    def record(requests, nodes, thresholds):
+        selected.append(rule([{"CPU": 1}], nodes, thresholds))
+        return rule(requests, nodes, thresholds)
+
+    monkeypatch.setattr(SPARE_RULE.replace(":", "."), record)
+    defaults = sys.modules[SPARE_RULE.partition(":")[0]].RateBasedClusterAutoscaler.__init__.__kwdefaults__
+    monkeypatch.setitem(defaults, "min_gap_between_autoscaling_requests_s", 0)
+    for make, shapes in ((make_rows, []), (ray.data.from_items, [(("CPU", 1),)])):
+        selected.clear()
+        assert make([{"id": 1}]).map(lambda row: row).take_all() == [{"id": 1}]
+        assert selected
+        assert all(each == shapes for each in selected)
 
 
 def test_a_ray_without_ray_client_is_never_connected_through_it(monkeypatch):
