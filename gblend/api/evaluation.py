@@ -3,6 +3,7 @@
 import logging
 import os
 from collections.abc import Mapping, Sequence
+from contextlib import closing
 from dataclasses import replace
 from typing import Any, Literal
 
@@ -34,7 +35,7 @@ from gblend.storage.outputs import choose_output, require_writable_file
 from gblend.storage.paths import absolute
 from gblend.storage.patterns import expand_pattern
 from gblend.training.mixed_precision import Precision
-from gblend.workers.evaluate_run import EvaluationTask, evaluate_split
+from gblend.workers.evaluate_run import EvaluationTask, Evaluator
 
 logger = logging.getLogger(__name__)
 
@@ -112,7 +113,9 @@ def device_for_files(compute: ComputeConfig | None, *, missing: str, without: Se
     return "cuda" if compute.gpus or compute.gpus_per_worker else "cpu"
 
 
-def evaluate_dataset(run: FinishedRun, task: EvaluationTask, compute: ComputeConfig | None, *, out: str) -> Evaluation:
+def evaluate_dataset(
+    run: FinishedRun, task: EvaluationTask, compute: ComputeConfig | None, evaluator: Evaluator, *, out: str
+) -> Evaluation:
     """Score a split, and write its files.
 
     An empty ``task.data`` or ``out`` means the run's dataset or default path.
@@ -124,7 +127,8 @@ def evaluate_dataset(run: FinishedRun, task: EvaluationTask, compute: ComputeCon
     if is_other and (others := [name for name in read_dataset_info(data).splits if name != task.split]):
         logger.info(f"{data} has clips in {' and '.join(others)}, too; --split chooses them")
     task = replace(task, data=data, clips_out=clip_scores_path(out))
-    scores = evaluate_split(task, with_gpu_resources(resolve_compute(compute, data)), storage=out.rpartition("/")[0])
+    compute = with_gpu_resources(resolve_compute(compute, data))
+    scores = evaluator.evaluate(task, compute, storage=out.rpartition("/")[0])
     if out:
         write_json(out, to_json(scores))
     return Evaluation(scores, path=out)
@@ -148,15 +152,16 @@ def evaluate_runs(
             raise InputError(f"{data} is not the dataset of {run.directory}; evaluate single runs on other datasets")
         if absent := [member for member in ensembles.get(run.directory, {}).values() if member not in paths]:
             raise InputError(f"{run.directory} joins {absent[0]}, which is not among the runs; add it")
-    for number, run in enumerate(sorted(runs, key=lambda run: run.directory in ensembles), 1):
-        logger.info(f"[{number}/{len(runs)}] evaluating {run.name}")
-        out = paths[run.directory]
-        if run.directory in ensembles:
-            members = {name: paths[member] for name, member in ensembles[run.directory].items()}
-            write_json(out, to_json(evaluate_ensemble(run, members, clips_out=clip_scores_path(out))))
-        else:
-            task = EvaluationTask(run=run.directory, data=data, split=split, views=views, precision=precision)
-            evaluate_dataset(run, task, compute, out=out)
+    with closing(Evaluator()) as evaluator:
+        for number, run in enumerate(sorted(runs, key=lambda run: run.directory in ensembles), 1):
+            logger.info(f"[{number}/{len(runs)}] evaluating {run.name}")
+            out = paths[run.directory]
+            if run.directory in ensembles:
+                members = {name: paths[member] for name, member in ensembles[run.directory].items()}
+                write_json(out, to_json(evaluate_ensemble(run, members, clips_out=clip_scores_path(out))))
+            else:
+                task = EvaluationTask(run=run.directory, data=data, split=split, views=views, precision=precision)
+                evaluate_dataset(run, task, compute, evaluator, out=out)
 
 
 def score_table(scores: Mapping[str, HeadScore]) -> str:

@@ -19,7 +19,7 @@ from gblend.schemas.checks import require_one_of
 from gblend.storage.outputs import choose_output
 from gblend.storage.paths import PathLike, absolute, require_suffix
 from gblend.training.mixed_precision import Precision, require_precision
-from gblend.workers.evaluate_run import EvaluationTask
+from gblend.workers.evaluate_run import EvaluationTask, Evaluator
 
 if TYPE_CHECKING:  # It is imported where it is used, so that other jobs start sooner.
     import gblend.api.file_evaluation
@@ -98,4 +98,5 @@ class EvaluationMixin(RunModels):
         task = EvaluationTask(
             run=self.path, data=data, split=split, views=windows, missing=missing, without=without, precision=precision
         )
-        return evaluate_dataset(self._finished, task, compute, out=out)
+        with closing(Evaluator()) as evaluator:
+            return evaluate_dataset(self._finished, task, compute, evaluator, out=out)

@@ -9,6 +9,7 @@ these two models are evaluated on its central windows, as the runs of a final co
 
 import logging
 from collections.abc import Callable
+from contextlib import closing
 from dataclasses import replace
 
 from gblend.config import ComputeConfig
@@ -33,7 +34,7 @@ from gblend.search.verdict import FinalResult, compare_rows
 from gblend.search.winner import Selection, final_runs
 from gblend.storage.documents import to_json, write_json
 from gblend.storage.files import exists
-from gblend.workers.evaluate_run import EvaluationTask, evaluate_split
+from gblend.workers.evaluate_run import EvaluationTask, Evaluator
 
 logger = logging.getLogger(__name__)
 
@@ -47,19 +48,20 @@ def score_models(search: Search, selection: Selection, *, resources: Callable[[]
     storage = f"{search.out}/{SCORES_DIRECTORY}"
     delete_ray_directories(storage)  # A driver that was killed may have left some.
     # The winner comes last, so that its score never appears without that of its baseline.
-    for trial in reversed(_rows(selection).values()):
-        if exists(path := _scores_path(search.out, trial)):
-            continue
-        logger.info(f"scoring the model of trial {trial.number} on {search.final_split}")
-        task = EvaluationTask(
-            run=f"{trial.directory}/{RUN_DIRECTORY}",
-            data=search.data,
-            split=search.final_split,
-            views=CENTRAL,
-            clips_out=clip_scores_path(path),
-            annotations_file=search.recipe.annotations_file,  # Labels may have been corrected since the trials began.
-        )
-        write_json(path, to_json(evaluate_split(task, resources(), storage=storage)))
+    trials = [trial for trial in reversed(_rows(selection).values()) if not exists(_scores_path(search.out, trial))]
+    with closing(Evaluator()) as evaluator:
+        for trial in trials:
+            logger.info(f"scoring the model of trial {trial.number} on {search.final_split}")
+            path = _scores_path(search.out, trial)
+            task = EvaluationTask(
+                run=f"{trial.directory}/{RUN_DIRECTORY}",
+                data=search.data,
+                split=search.final_split,
+                views=CENTRAL,
+                clips_out=clip_scores_path(path),
+                annotations_file=search.recipe.annotations_file,  # Labels may have been corrected since the trials.
+            )
+            write_json(path, to_json(evaluator.evaluate(task, resources(), storage=storage)))
 
 
 def read_final(out: str, selection: Selection | None) -> FinalResult | None:

@@ -1,6 +1,7 @@
 """The evaluation of a finished run as a task, for this process or for the workers of a Ray cluster."""
 
 import logging
+from contextlib import ExitStack
 from dataclasses import dataclass, replace
 from typing import Literal
 
@@ -8,7 +9,6 @@ from gblend.config import ComputeConfig
 from gblend.data.choose_window import Views
 from gblend.data.shared_loader import LoaderSettings
 from gblend.errors import InputError, JobError
-from gblend.process.durations import Report
 from gblend.process.global_state import compute_threads
 from gblend.process.logs import log_engine
 from gblend.process.machine_limits import is_on_cluster
@@ -22,7 +22,7 @@ from gblend.workers.placement import require_accelerator
 from gblend.workers.session import connect
 from gblend.workers.task_inputs import TaskInputs
 from gblend.workers.train_runs import ray_engine
-from gblend.workers.worker import WorkerProcess
+from gblend.workers.worker import Worker, WorkerProcess
 
 logger = logging.getLogger(__name__)
 
@@ -77,50 +77,70 @@ class EvaluationTask:
         )
 
 
-def evaluate_on_cluster(task: EvaluationTask, compute: ComputeConfig, *, storage: str, report: Report) -> SplitScores:
-    """Score a finished run on a new worker of ``compute.world_size`` processes.
+class Evaluator:
+    """Scores finished runs one after another. Close it at the end.
 
-    Ray Train keeps its own state below ``storage``, a directory shared by the nodes, until the end.
+    The workers of a cluster stay until a run needs other resources, because they take longer to start than a small
+    split takes to score.
     """
-    from gblend.workers.ray_group import make_ray_worker  # Only here, because importing Ray takes a second.
-    from gblend.workers.resources import require_room
-    from gblend.workers.worker_log import listen_to_workers
 
-    compute = replace(compute, parallel_runs=1)
-    require_room(compute, spread=False)
-    with listen_to_workers(compute) as listener:
-        worker = make_ray_worker("", compute=compute, listener=listener, storage=storage)
-        try:
-            worker.start()
-            return worker.run(task, report)
-        finally:
-            worker.stop()
+    def __init__(self) -> None:
+        self._connection = ExitStack()
+        self._started = ExitStack()
+        self._worker: Worker | None = None
+        self._compute: ComputeConfig | None = None
 
+    def evaluate(self, task: EvaluationTask, compute: ComputeConfig, *, storage: str) -> SplitScores:
+        """Score a run in this process or, with a cluster or several workers, on ``compute.world_size`` of those.
 
-def evaluate_split(task: EvaluationTask, compute: ComputeConfig, *, storage: str) -> SplitScores:
-    """Score a finished run in this process or, with a cluster or several workers, as `evaluate_on_cluster` does."""
-    is_alone = compute.in_process or (compute.world_size == 1 and not is_on_cluster())
-    if is_alone:
-        require_accelerator([], compute)
-    if compute.world_size > 1 and not storage:
-        raise InputError("several --workers need a directory that they can write to; name a file in one with --out")
-    process = WorkerProcess.alone(compute, sharers=1) if is_alone else None
-    # Workers open the run and its data again, but wrong data are rejected before they start.
-    trained, opened = task.open(None if process is None else process.loader_settings)
-    known = trained.model.modalities
-    if not set(task.without) <= set(known) or set(task.without) == set(known):
-        raise InputError(f"--without takes some of {', '.join(known)}, but not all; got {' '.join(task.without)}")
-    for note in opened.notes:
-        logger.warning(note)
-    log_engine("evaluate", "this process" if is_alone else ray_engine(compute))
-    with progress("evaluate", "clips", total=len(opened.clips.index)) as bar:
-        try:
-            if process is None:
-                with connect():
-                    return evaluate_on_cluster(task, compute, storage=storage, report=bar.report)
-            threads = max(1, int(compute.cpus_per_worker))
-            with compute_threads(torch_threads=threads, opencv_threads=threads):
-                trained.to(process.device)
-                return evaluate(trained, opened, without=task.without, clips_out=task.clips_out, report=bar.report)
-        except RuntimeError as error:
-            raise JobError(f"evaluation failed: {error}") from error
+        Ray Train keeps its own state below ``storage``, a directory shared by the nodes, until its workers end.
+        """
+        is_alone = compute.in_process or (compute.world_size == 1 and not is_on_cluster())
+        if is_alone:
+            require_accelerator([], compute)
+        if compute.world_size > 1 and not storage:
+            raise InputError("several --workers need a directory that they can write to; name a file in one with --out")
+        process = WorkerProcess.alone(compute, sharers=1) if is_alone else None
+        # Workers open the run and its data again, but wrong data are rejected before they start.
+        trained, opened = task.open(None if process is None else process.loader_settings)
+        known = trained.model.modalities
+        if not set(task.without) <= set(known) or set(task.without) == set(known):
+            raise InputError(f"--without takes some of {', '.join(known)}, but not all; got {' '.join(task.without)}")
+        for note in opened.notes:
+            logger.warning(note)
+        log_engine("evaluate", "this process" if is_alone else ray_engine(compute))
+        with progress("evaluate", "clips", total=len(opened.clips.index)) as bar:
+            try:
+                if process is None:
+                    return self._worker_with(replace(compute, parallel_runs=1), storage=storage).run(task, bar.report)
+                threads = max(1, int(compute.cpus_per_worker))
+                with compute_threads(torch_threads=threads, opencv_threads=threads):
+                    trained.to(process.device)
+                    return evaluate(trained, opened, without=task.without, clips_out=task.clips_out, report=bar.report)
+            except RuntimeError as error:
+                raise JobError(f"evaluation failed: {error}") from error
+
+    def _worker_with(self, compute: ComputeConfig, *, storage: str) -> Worker:
+        """Return a started worker of the cluster with these resources."""
+        from gblend.workers.ray_group import make_ray_worker  # Only here, because importing Ray takes a second.
+        from gblend.workers.resources import require_room
+        from gblend.workers.worker_log import listen_to_workers
+
+        if self._worker is None:
+            self._connection.enter_context(connect())
+        elif compute == self._compute:
+            return self._worker
+        self._started.close()
+        require_room(compute, spread=False)
+        listener = self._started.enter_context(listen_to_workers(compute))
+        self._worker = make_ray_worker("", compute=compute, listener=listener, storage=storage)
+        self._compute = compute
+        self._started.callback(self._worker.stop)
+        self._worker.start()
+        return self._worker
+
+    def close(self) -> None:
+        """End the workers, and the connection to the cluster."""
+        self._worker = None
+        with self._connection:
+            self._started.close()

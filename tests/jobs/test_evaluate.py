@@ -1,14 +1,18 @@
 """`gblend evaluate`: what it writes, prints and refuses; two workers say what one process says."""
 
 import json
+from contextlib import closing
 from pathlib import Path
 
 import pytest
+import ray
 
+from gblend.config import ComputeConfig
 from gblend.data.choose_window import Views
 from gblend.jobs.cli import main
 from gblend.runs.evaluation import evaluate, open_evaluation
 from gblend.storage.documents import to_json
+from gblend.workers.evaluate_run import EvaluationTask, Evaluator
 from tests.support.noisy_dataset import train_on, write_noisy
 
 
@@ -37,6 +41,22 @@ def test_two_workers_write_and_print_what_one_process_finds(ray_session, equal, 
     assert table >= {"rgb", "flow", "logmel", "fused", "best-head", "mean", "stack", "refit"}
     written = sorted(path.name for path in (Path(equal) / "evaluation").iterdir())
     assert written == ["test-3xcentre.clips.parquet", "test-3xcentre.json"]
+
+
+@pytest.mark.slow
+def test_a_worker_scores_one_run_after_another_until_they_need_other_resources(ray_session, equal, data, tmp_path):
+    def count_workers():
+        return sum(actor["ActorClassName"] == "WorkerActor" for actor in ray._private.state.actors().values())
+
+    before = count_workers()
+    with closing(Evaluator()) as evaluator:
+        for run, cpus, started in ((equal, 1.0, 1), (train_on(data, tmp_path, "naive"), 1.0, 1), (equal, 2.0, 2)):
+            task = EvaluationTask(run=run, data=data, split="test", views=Views(windows_in_time=1))
+            found = evaluator.evaluate(task, ComputeConfig(cpus_per_worker=cpus), storage="")
+            alone = evaluate(*task.open(None))
+            assert found.method == alone.method
+            assert found.heads["fused"].loss_nats == pytest.approx(alone.heads["fused"].loss_nats, rel=1e-5)
+            assert count_workers() == before + started
 
 
 @pytest.mark.parametrize(

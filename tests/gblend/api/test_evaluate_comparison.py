@@ -12,6 +12,7 @@ import pytest
 
 import gblend as gb
 from gblend.jobs.cli import main
+from gblend.workers.ray_worker import RayWorker
 from tests.support.feature_tables import CLASSES, SPLITS, noisy_vectors, write_features
 from tests.support.frame_folders import write_wav
 from tests.support.tone_videos import SETTINGS
@@ -38,6 +39,19 @@ def comparison(trained, tmp_path):
 def test_without_an_evaluation_the_scores_name_the_central_window(trained):
     assert "test clips (central window)" in (trained / "report.html").read_text()
     assert json.loads((trained / "table.json").read_text())["windows"]["test"]["windows_in_time"] == 1
+
+
+def test_one_worker_of_a_cluster_scores_all_runs(ray_session, comparison, monkeypatch):
+    files_at_start = []
+    run = RayWorker.run
+
+    def record(worker, *arguments):
+        files_at_start.append((worker, len([*comparison.glob("runs/*/evaluation/*.json")])))
+        return run(worker, *arguments)
+
+    monkeypatch.setattr(RayWorker, "run", record)
+    gb.load_comparison(comparison).evaluate(views=2, compute=gb.ComputeConfig(in_process=False))
+    assert files_at_start == [(files_at_start[0][0], count) for count in range(3)]
 
 
 def test_table_and_report_compare_by_the_stored_scores(comparison):
