@@ -96,7 +96,9 @@ def _run_search(
     callback = TrialCallback(
         search=search,
         relay=relay,
-        progress=SearchProgress(search=search, drawn=drawn, samples=samples, step=step),
+        progress=SearchProgress(
+            search=search, drawn=drawn, samples=samples, step=step, trials_end_together=options.scheduler == "pbt"
+        ),
         samples=samples,
         points=points,
         trials=trials,

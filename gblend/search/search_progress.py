@@ -17,7 +17,8 @@ class SearchProgress:
     """Counts branch epochs.
 
     A trial counts with all its epochs until it is stopped. The race and the final comparison count as if the trials
-    that have ended decided them.
+    that have ended decided them. There is no total, and so no time left, until a trial has ended: a probe's epoch is
+    faster than a model's, so only a whole trial tells the speed.
     """
 
     search: Search
@@ -25,6 +26,8 @@ class SearchProgress:
     """Points by trial. They stand in for those that Optuna will choose, until such a trial has ended."""
     samples: int
     step: Step
+    trials_end_together: bool = False
+    """Whether no trial ends before the last round, as in population-based training. Then the total is not withheld."""
     epochs: dict[int, int] = field(default_factory=dict)
     """Number of finished epochs of each trial that has trained since this start."""
     _costs: dict[tuple[int, int], float] = field(default_factory=dict)
@@ -41,7 +44,9 @@ class SearchProgress:
             whole = self._cost_after(number, trial_config, 0)
             done += whole - self._cost_after(number, trial_config, epoch)
             total += whole
-        self.step(done, total, "; ".join(filter(None, [f"{len(ended)} of {self.samples} trials have ended", note])))
+        is_known = self.trials_end_together or any(trial.state != "failed" for trial in ended)
+        note = "; ".join(filter(None, [f"{len(ended)} of {self.samples} trials have ended", note]))
+        self.step(done, total if is_known else None, note)
 
     def _cost_after(self, number: int, trial_config: TrialConfig, epoch: int) -> float:
         if (number, epoch) not in self._costs:

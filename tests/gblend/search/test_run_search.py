@@ -238,3 +238,23 @@ def test_the_work_left_is_that_of_the_whole_search(tmp_path, final_seeds, later)
     progress.epochs[2] = 3
     progress.show(ended)
     assert steps == [(36 + 9 + 12, 36 + 9 + 36 + later, "2 of 3 trials have ended")]
+
+
+@pytest.mark.parametrize(("trials_end_together", "total"), [(False, None), (True, 36 + 9 + 36)])
+def test_no_time_left_is_shown_until_a_trial_has_ended(tmp_path, trials_end_together, total):
+    seeds = {"final_seeds": (), "race_seeds": ()}
+    search = make_search(tmp_path, space="schedules", starts_from_recipe=True, scales_paper_schedule=False, **seeds)
+    points = search.points_near_recipe(3)
+    steps = []
+    progress = SearchProgress(
+        search=search,
+        drawn=points,
+        samples=3,
+        step=lambda *step: steps.append(step),
+        trials_end_together=trials_end_together,
+    )
+    progress.epochs[0] = 3
+    progress.show({})
+    progress.show({1: Trial(number=1, point={}, trial_config=points[1].output, seed=0, state="failed", reached=())})
+    assert steps[0] == (12, total, "0 of 3 trials have ended")
+    assert (steps[1][1] is None) == (total is None)
