@@ -62,6 +62,21 @@ def input_configs(draw, *, crop_px=st.integers(12, 20), crops=("square", "resize
     )
 
 
+def right_sizes(shown, rgb):
+    """Return the sizes at which a frame may be stored.
+
+    The short side is as requested. The other keeps the aspect ratio, rounded to an even length: at a tie, to either.
+
+    >>> sorted(right_sizes((100, 50 * 4 / 3), RgbSpec(short_side_px=42)))
+    [(62, 42), (64, 42)]
+    >>> right_sizes((240, 320), RgbSpec(short_side_px=128))
+    {(128, 170)}
+    """
+    half_px = rgb.short_side_px * max(shown) / min(shown) / 2
+    sizes = [(rgb.short_side_px, 2 * round(half_px + error)) for error in (-1e-9, 1e-9)]
+    return {rgb.fixed_size_px or size[:: 1 if shown[0] <= shown[1] else -1] for size in sizes}
+
+
 @dataclass(frozen=True, kw_only=True)
 class Clip:
     """A stored clip, and what its windows must show."""
@@ -71,13 +86,8 @@ class Clip:
     start_s: float
     end_s: float
     frames: int
-
-    @property
-    def size(self):
-        """The short side is as requested. The other keeps the aspect ratio, rounded to an even length."""
-        rgb, shown = self.features.rgb, self.source.shown_size
-        long_px = 2 * round(rgb.short_side_px * max(shown) / min(shown) / 2)
-        return rgb.fixed_size_px or (rgb.short_side_px, long_px)[:: 1 if shown[0] <= shown[1] else -1]
+    size: tuple[int, int]
+    """Height and width of its frames, one of `right_sizes`."""
 
     def frame_numbers(self, window, config, *, stored):
         if config.frame_sampling == "segments":
@@ -144,12 +154,19 @@ def preprocessed(source, spans, content=waves, **features):
         for row in manifest.table.to_pylist():
             frames = stored[stored.clip_ids.index(row["clip_id"])]["inputs"]["rgb"]
             start_s, end_s = row["start_s"] or 0.0, row["end_s"] or source.duration_s
-            clip = Clip(source=source, features=stored.features, start_s=start_s, end_s=end_s, frames=len(frames))
+            clip = Clip(
+                source=source,
+                features=stored.features,
+                start_s=start_s,
+                end_s=end_s,
+                frames=len(frames),
+                size=tuple(frames.shape[2:]),
+            )
             expected = math.ceil((end_s - start_s - 0.001) * stored.features.rgb.fps)
             # The encoders of audio pad a whole file by up to 1,152 samples, and containers count a last frame roughly.
             slack = 0 if row["end_s"] else math.ceil(0.15 * stored.features.rgb.fps)
             assert abs(len(frames) - expected) <= slack or stored.features.is_sparse
-            assert frames.shape[2:] == clip.size
+            assert clip.size in right_sizes(source.shown_size, stored.features.rgb)
             clips[row["clip_id"]] = clip
         yield f"{folder}/data", clips
 
