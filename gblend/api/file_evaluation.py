@@ -48,6 +48,7 @@ from gblend.runs.flow_notes import flow_notes
 from gblend.runs.identity.leaks import FileLeaks, file_leaks
 from gblend.runs.identity.seen_clips import ScoredClips, tensor_keys
 from gblend.runs.identity.youtube_origins import segment_origins
+from gblend.runs.repeated_windows import repeated_window_notes
 from gblend.runs.trained_network import TrainedNetwork
 from gblend.schemas import SPLITS, Task
 from gblend.schemas.features import FeatureSpec, RgbSpec, WaveformSpec, fingerprint_of
@@ -160,7 +161,8 @@ def evaluate_files(
     leaks = file_leaks(trained.directory, _identify_clips(manifest, media, job))
     is_known = leaks.is_seen
     notes = [*filter(None, [trained.result.unfinished]), *trained.precision_notes]
-    notes += flow_notes([read_run(trained.directory)])
+    finished = read_run(trained.directory)
+    notes += (*repeated_window_notes([finished]), *flow_notes([finished]))
     if damaged := [each.file for each in predictions if "damaged" in each.note_kinds]:
         notes.append(f"{len(damaged)} clips are damaged, and only their readable part is scored: {shorten(damaged)}")
 

@@ -7,6 +7,7 @@ from pathlib import Path
 import pytest
 
 import gblend as gb
+from benchmarks.shared.media import write_clips
 from gblend.jobs.cli import main
 from tests.releases.add_repeated_windows import ARCHIVE, COMPARE, FLAGS, KILLED_AFTER, STEPS, TUNE
 from tests.support.local_search import train_trials_here
@@ -47,6 +48,9 @@ def test_a_finished_run_gets_the_warning_with_every_score(capsys):
     assert WARNING in run_job(f"evaluate --run {FINISHED} --split val --clips 1", capsys)[1]
     run_job(f"report {FINISHED} --out report.html", capsys)
     assert WARNING in Path("report.html").read_text()
+    label = json.loads(Path(FINISHED, "inputs.json").read_text())["tasks"][0]["classes"][0]
+    write_clips(Path("new", label), clips=1, distinct=1, seconds=0.5, height=48, width=64, fps=10)
+    assert WARNING in run_job(f"evaluate --run {FINISHED} --data new --clips 1 --no-images", capsys)[1]
     assert Path(FINISHED, "result.json").read_bytes() == stored
 
 
