@@ -57,7 +57,7 @@ def export_onnx(network: ClipClassifier, description: Mapping[str, Any]) -> byte
     with warnings.catch_warnings(), torch.no_grad():
         warnings.simplefilter("ignore")  # They are about names of axes and about PyTorch's own code.
         try:
-            with _PoolByProducts():
+            with _ExportableFunctions():
                 graph = torch.export.export(
                     network,
                     (),
@@ -123,11 +123,16 @@ def describe(network: ClipClassifier) -> dict[str, Any]:
     }
 
 
-class _PoolByProducts(TorchFunctionMode):
-    """Lets models pool with `average_pool`: ONNX has no adaptive pooling in three dimensions."""
+class _ExportableFunctions(TorchFunctionMode):
+    """Replaces the functions that ONNX lacks: adaptive pooling in three dimensions, and the log-sigmoid."""
 
     def __torch_function__(self, func: Any, types: Any, args: Any = (), kwargs: Any = None) -> Any:
-        return (self._pool if func is F.adaptive_avg_pool3d else func)(*args, **(kwargs or {}))
+        replacements = {F.adaptive_avg_pool3d: self._pool, F.logsigmoid: self._log_sigmoid}
+        return replacements.get(func, func)(*args, **(kwargs or {}))
+
+    def _log_sigmoid(self, input: Tensor) -> Tensor:
+        # PyTorch exports log(sigmoid(x)), which ONNX Runtime makes -inf below about -18. The head would look diverged.
+        return -F.softplus(-input)
 
     def _pool(self, input: Tensor, output_size: Any) -> Tensor:
         cells = [output_size] * 3 if isinstance(output_size, int) else output_size
