@@ -202,6 +202,9 @@ class PredictionScores:
     trained, because their loss weight was always 0, are left out, and no predictor joins them."""
     stack_weights: dict[str, float]
     """Weight of every head in ``stack``, with sum 1 per task."""
+    stack_factors: dict[str, float] = field(default_factory=dict)
+    """Per task key (`gblend.schemas.heads`), the common factor of ``stack_weights``, from 0.01 to 1. Below 1, it damps
+    overconfident heads. It is 1 for a task that is left out, as in 0.12.0 and earlier releases."""
     stack_clips: int
     """Number of clips in V that the stack was fitted on: those with an output of every head. With several tasks, the
     smallest number."""

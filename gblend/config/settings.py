@@ -74,6 +74,7 @@ RULES = names_with(TrainConfig, Role.RULE)
 PASS_WINDOWS = "pass_windows"
 SEGMENT_FLOW = "input.segment_flow"
 FLOW_FIRST_LAYER = "model.flow_first_layer"
+STACK_SUM = "stack_sum"
 
 RULES_WITHOUT_FLAG = (
     "default_windows",
@@ -83,6 +84,7 @@ RULES_WITHOUT_FLAG = (
     "model.block_order",
     "model.fused_dropout_position",
     FLOW_FIRST_LAYER,
+    STACK_SUM,
 )
 """Only work of earlier releases has other values than their defaults."""
 
@@ -90,8 +92,8 @@ RULES_WITHOUT_FLAG = (
 def idle_rules(settings: Settings) -> set[str]:
     """Return the `RULES` that cannot change a run with these complete, nested settings.
 
-    >>> set(RULES) - idle_rules(TrainConfig(name="doc", missing="zero").to_json())
-    {'stand_in'}
+    >>> sorted(set(RULES) - idle_rules(TrainConfig(name="doc", missing="zero").to_json()))
+    ['stack_sum', 'stand_in']
     """
     model = settings["model"]
     idle = {"default_windows"}  # The windows that it has chosen are settings themselves.

@@ -313,6 +313,9 @@ class TrainConfig:
         default="fused", metadata=roles(Role.SHARED | Role.SOLVER)
     )
     """Predictor by which models with several heads are compared. The paper has ``fused``. All are scored."""
+    stack_sum: LiteralString = field(default="at-most-one", metadata=roles(Role.RULE | Role.SHARED))
+    """``at-most-one``: the weights of ``stack`` have a common factor from 0.01 to 1, which damps overconfident heads.
+    ``one`` is for work that began with 0.12.0 or earlier, whose weights sum to 1."""
     measure_by: Literal["auto", "accuracy", "balanced-accuracy", "f1"] = field(
         default="auto", metadata=roles(Role.SHARED | Role.SOLVER)
     )
@@ -334,6 +337,7 @@ class TrainConfig:
         require_choices(self, "")
         require_one_of("default_windows", self.default_windows, ("encoders", "recipe"))
         require_one_of("pass_windows", self.pass_windows, ("independent", "repeated"))
+        require_one_of("stack_sum", self.stack_sum, ("at-most-one", "one"))
         if self.sampling == "balanced" and self.loss.class_weights == "balanced":
             raise InputError(
                 "sampling and loss.class_weights are both balanced, so rare classes would count far more than "

@@ -15,7 +15,7 @@
     8   ``small-cpu`` and ``demo`` have precise BatchNorm; the dropout of a fused head follows its projection
     9   each pass of an epoch draws its own windows
     10  the first layer of a pre-trained encoder of flow trains if its kernels are equal; a frame from a segment comes
-        with the flow that begins at it
+        with the flow that begins at it; the weights of ``stack`` may have a sum below 1
 
 When a default changes what is trained, raise `VERSION` and add the former value to `former_defaults`.
 """
@@ -29,6 +29,7 @@ from gblend.config.settings import (
     RULES,
     RULES_WITHOUT_FLAG,
     SEGMENT_FLOW,
+    STACK_SUM,
     Settings,
     flatten_settings,
     nest_settings,
@@ -97,7 +98,7 @@ RULES_OF_VERSION_7 = {"model.fused_dropout_position": "before-projection"}
 
 RULES_OF_VERSION_8 = {PASS_WINDOWS: "repeated"}
 
-RULES_OF_VERSION_9 = {FLOW_FIRST_LAYER: "frozen", SEGMENT_FLOW: "own-segments"}
+RULES_OF_VERSION_9 = {FLOW_FIRST_LAYER: "frozen", SEGMENT_FLOW: "own-segments", STACK_SUM: "one"}
 
 
 def version_of(stored: Settings) -> int:

@@ -41,6 +41,7 @@ from gblend.results.table_columns import (
 from gblend.results.text_format import PREDICTOR_MEANINGS, PREDICTOR_NAMES, decimal, ogr_text, seeds_text
 from gblend.runs.environment import distinct
 from gblend.runs.finished_runs import FinishedRun
+from gblend.runs.stack_notes import factor_notes
 from gblend.runs.trained_network import stored_inputs
 from gblend.runs.upgrades import UNRECORDED
 from gblend.schemas.heads import tasks_by_key
@@ -110,6 +111,7 @@ def write_report(
             for table, rows in zip(comparison.tables, comparison.predictors, strict=True)
             if rows
         ],
+        factor_notes=factor_notes(run.result for run in comparison.runs),
         view_tables=[
             (table, *views_columns(comparison.views, table, metrics=(table.metric, TOP5, "mAUC")))
             for table in comparison.tables

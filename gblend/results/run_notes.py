@@ -10,7 +10,7 @@ from dataclasses import replace
 from typing import Any
 
 from gblend.config.dotted_names import flag_text
-from gblend.config.settings import flatten_settings, idle_rules, with_defaults
+from gblend.config.settings import STACK_SUM, flatten_settings, idle_rules, with_defaults
 from gblend.config.versions import RIVALS
 from gblend.errors import InputError
 from gblend.methods import RunSpec, method_of_row, method_order
@@ -26,9 +26,10 @@ from gblend.runs.identity.run_files import ANNOTATIONS, identifying_settings
 from gblend.runs.identity.same_work import CODE, CODE_KEYS, code_changes, stored_code
 from gblend.runs.identity.starting_weights import WEIGHT_CHECKSUMS
 from gblend.runs.repeated_windows import repeated_window_notes
+from gblend.runs.stack_notes import stack_notes
 from gblend.schemas.features import fingerprint_of
 from gblend.schemas.heads import FUSED, branches_of, head_name, heads_by_task
-from gblend.schemas.run import RunResult, ScoresBySplit
+from gblend.schemas.run import STACK, RunResult, ScoresBySplit
 from gblend.scoring.compared_by import change_scores
 
 NO_SETTINGS = ("name", "method", "seed", "fold", "data", "data_fingerprint", WEIGHT_CHECKSUMS, *CODE_KEYS)
@@ -57,6 +58,7 @@ def notes_on(runs: Sequence[FinishedRun]) -> tuple[str, ...]:
     for shared in alike.values():
         count = f"In {_count_runs([method for method, _ in shared])}, such as " if len(shared) > 1 else ""
         notes.append(count + shared[0][1])
+    notes += stack_notes(run.result for run in runs)
     return (*notes, *_rule_notes(runs), *repeated_window_notes(runs), *flow_notes(runs), *class_coverage_notes(runs))
 
 
@@ -183,8 +185,9 @@ def name_by_settings(runs: Sequence[FinishedRun]) -> list[FinishedRun]:
     named = []
     for run in runs:
         alike = [other for other in runs if other.result.method == run.result.method]
-        settings = [_settings(other) for other in alike]
-        mine = _settings(run)
+        is_stacked = any(other.result.primary == STACK for other in alike)
+        settings = [_settings(other, is_stacked=is_stacked) for other in alike]
+        mine = _settings(run, is_stacked=is_stacked)
         differing = [name for name in mine if any(other.get(name) != mine[name] for other in settings)]
         data = _version_text(run, alike)
         texts = [*(f"{name} {flag_text(mine[name])}" for name in differing), *data]
@@ -225,11 +228,12 @@ def _data_text(run: FinishedRun, alike: Sequence[FinishedRun]) -> list[str]:
     return []
 
 
-def _settings(run: FinishedRun) -> dict[str, Any]:
-    """Return the settings that decide a run of its method, by dotted name."""
+def _settings(run: FinishedRun, *, is_stacked: bool) -> dict[str, Any]:
+    """Return the settings that decide a run of its method, by dotted name. ``is_stacked``: the stack scores it."""
     settings = flatten_settings(identifying_settings(with_defaults(run.config)))
     method = method_of_row(run.result.method)
     unread = {f"blend.{name}" for name in METHOD_SETTINGS if not method.reads(name)}
     unread |= set() if method.has_former_variant else {RIVALS}
+    unread |= set() if is_stacked else {STACK_SUM}
     unread |= idle_rules(with_defaults(run.config))
     return {name: value for name, value in settings.items() if name not in NO_SETTINGS and name not in unread}

@@ -73,7 +73,15 @@ class RunHistory:
         model, metric = self.model, self._metric
         predictor = main_predictor(self._config.predict_by, model.head_names, untrained)
         with self._standing_in(untrained):
-            score = score_split(model, self._data, split=split, predictor=predictor, untrained=untrained, metric=metric)
+            score = score_split(
+                model,
+                self._data,
+                split=split,
+                predictor=predictor,
+                untrained=untrained,
+                metric=metric,
+                stack_sum=self._config.stack_sum,
+            )
         return measured_by(score, metric)
 
     def untrained_heads(self, last_epoch: int | None = None) -> tuple[str, ...]:

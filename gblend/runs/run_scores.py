@@ -58,11 +58,13 @@ def score_run(
     untrained: Collection[str] = (),
     missing: Literal["drop", "zero"] = "drop",
     metric: str = ACCURACY,
+    stack_sum: str = "at-most-one",
 ) -> RunScores | None:
     """Score a trained model, and the branch with the refitted fused head if there is one, on V and on all splits.
 
     No predictor joins the heads in ``untrained``. With ``missing="drop"``, the fused head predicts for complete clips
-    only (`gblend.config.TrainConfig.missing_in_training`). ``metric`` chooses the best head on V.
+    only (`gblend.config.TrainConfig.missing_in_training`). ``metric`` chooses the best head on V, and ``stack_sum`` is
+    the setting of that name.
 
     All workers compute outputs. Worker 0 alone keeps and scores them; the others return None.
     """
@@ -93,7 +95,7 @@ def score_run(
         for name in several if missing == "zero" else ():
             without[name] = {split: score_heads(tasks) for split, tasks in next(passes)[0].items()}
         return RunScores(outputs=outputs, scores=scores, predictions=None, without=without)
-    predictions = fit_and_score(outputs[HELDOUT], splits, refitted_outputs, metric)
+    predictions = fit_and_score(outputs[HELDOUT], splits, refitted_outputs, metric, stack_sum)
     choices = {key: choice_of(predictions, model.branches, key) for key in data.tasks}
 
     def score_lacking(lacking: Mapping[str, SplitOutputs], refit: Mapping[str, SplitOutputs]) -> ScoresBySplit:
@@ -110,7 +112,14 @@ def score_run(
 
 
 def score_split(
-    model: BlendModel, data: RunData, *, split: str, predictor: str, untrained: Collection[str], metric: str
+    model: BlendModel,
+    data: RunData,
+    *,
+    split: str,
+    predictor: str,
+    untrained: Collection[str],
+    metric: str,
+    stack_sum: str,
 ) -> HeadScore:
     """Score one branch or predictor of a model on one split; with several tasks, on all of them together.
 
@@ -120,7 +129,7 @@ def score_split(
         outputs = measure_splits(model, data, {split: data.splits[split]})
         return scores_of_first_worker(lambda: score_heads(outputs[split]), model)[predictor]
     outputs = measure_splits(model, data, {HELDOUT: data.heldout, split: data.splits[split]}, untrained=untrained)
-    fitted = partial(fit_and_score, outputs[HELDOUT], {split: outputs[split]}, metric=metric)
+    fitted = partial(fit_and_score, outputs[HELDOUT], {split: outputs[split]}, metric=metric, stack_sum=stack_sum)
     return scores_of_first_worker(lambda: fitted().scores[split], model)[predictor]
 
 
@@ -177,7 +186,9 @@ def _load_outputs(directory: str, keys: Iterable[str]) -> dict[str, dict[str, He
     return {split: {key: by_split[split] for key, by_split in by_task.items()} for split in splits}
 
 
-def join_runs(members: Mapping[str, str], keys: Collection[str] = ("",), metric: str = ACCURACY) -> RunScores:
+def join_runs(
+    members: Mapping[str, str], keys: Collection[str] = ("",), metric: str = ACCURACY, stack_sum: str = "at-most-one"
+) -> RunScores:
     """Combine the predictions of finished runs, given their directories by name, for some task keys.
 
     The heads are named ``<member>/<branch>``. Instead of scores of its heads, an ensemble has those of their mean: for
@@ -191,9 +202,8 @@ def join_runs(members: Mapping[str, str], keys: Collection[str] = ("",), metric:
         split: {key: join_outputs({name: splits[split][key] for name, splits in outputs.items()}) for key in keys}
         for split in next(iter(outputs.values()))
     }
-    predictions = fit_and_score(
-        joined[HELDOUT], {split: tasks for split, tasks in joined.items() if split != HELDOUT}, metric=metric
-    )
+    scored = {split: tasks for split, tasks in joined.items() if split != HELDOUT}
+    predictions = fit_and_score(joined[HELDOUT], scored, metric=metric, stack_sum=stack_sum)
     scores = {
         split: {name: score for name, score in by_predictor.items() if branch_of(name) == MEAN}
         for split, by_predictor in predictions.scores.items()

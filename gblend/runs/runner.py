@@ -187,7 +187,8 @@ class Runner:
         """Train and score a run. Worker 0 writes it, and returns its result."""
         if find_method(run.spec.method).is_ensemble:
             trainer = None
-            scores = join_runs(run.needed, run.data.tasks, run.metric) if distributed.rank() == 0 else None
+            is_first = distributed.rank() == 0
+            scores = join_runs(run.needed, run.data.tasks, run.metric, run.config.stack_sum) if is_first else None
         else:
             trainer = self._train(run, checkpoints, log)
             with phase("scoring"):
@@ -198,6 +199,7 @@ class Runner:
                     untrained=trainer.untrained_heads,
                     missing=self.config.missing_in_training,
                     metric=run.metric,
+                    stack_sum=run.config.stack_sum,
                 )
         if scores is None:
             return None

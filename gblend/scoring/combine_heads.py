@@ -10,7 +10,8 @@ normalizes them:
 
     sigmoid(sum_h a_h l_h) = P / (P + Q) with P = exp(sum_h a_h log p_h) and Q = exp(sum_h a_h log(1 - p_h))
 
-So it is the stack of a single-label task for every class, with one weight per head for all classes.
+So it is the stack of a single-label task for every class, with one weight per head for all classes. The a_h are
+weights with sum 1 over the heads that a clip has, times a common factor of at most 1 (`gblend.scoring.fit_stack`).
 """
 
 from collections.abc import Iterator, Mapping, Sequence
@@ -70,14 +71,15 @@ def combine_heads(
     *,
     ranking: Sequence[int],
     weights: Array,
+    factor: float = 1.0,
     logits: Array | None = None,
 ) -> Iterator[tuple[str, MaskedLogProbs]]:
     """Yield the name and the predictions of every predictor that needs no other model.
 
     ``log_probs`` are log-softmaxes or log-sigmoids, (heads, clips, classes), and ``counted`` says where a head has an
     output, bool (heads, clips). ``ranking`` are the positions of the heads, from best to worst. Heads that are not
-    among them were never trained, and only ``fused`` asks them. ``weights`` are those of the stack. ``logits`` are for
-    a multi-label task; without them, the task has one label per clip.
+    among them were never trained, and only ``fused`` asks them. ``weights`` and ``factor`` are those of the stack.
+    ``logits`` are for a multi-label task; without them, the task has one label per clip.
 
     >>> log_probs = np.log([[[0.8, 0.2]], [[0.5, 0.5]]])
     >>> counted, weights = np.ones((2, 1)) > 0, np.array([0.5, 0.5])
@@ -89,11 +91,18 @@ def combine_heads(
         fused = heads.index(FUSED)
         yield FUSED, MaskedLogProbs(log_probs=log_probs[fused], has_prediction=counted[fused])
     for name in COMBINED:
-        yield name, combine_by(name, log_probs, counted, ranking=ranking, weights=weights, logits=logits)
+        yield name, combine_by(name, log_probs, counted, ranking=ranking, weights=weights, factor=factor, logits=logits)
 
 
 def combine_by(
-    predictor: str, log_probs: Array, counted: Array, *, ranking: Sequence[int], weights: Array, logits: Array | None
+    predictor: str,
+    log_probs: Array,
+    counted: Array,
+    *,
+    ranking: Sequence[int],
+    weights: Array,
+    factor: float,
+    logits: Array | None,
 ) -> MaskedLogProbs:
     """Return the predictions of one of `COMBINED`. The other arguments are those of `combine_heads`."""
     usable = usable_outputs(log_probs, counted)
@@ -104,9 +113,9 @@ def combine_by(
     elif predictor == MEAN:
         combined = mean(log_probs, usable) if logits is None else log_sigmoid(mean_of_logits(logits, usable))
     elif logits is None:
-        combined = stack(log_probs, usable, weights)
+        combined = stack(log_probs, usable, weights, factor)
     else:
-        combined = log_sigmoid(stack_of_logits(logits, usable, weights))
+        combined = log_sigmoid(stack_of_logits(logits, usable, weights, factor))
     return MaskedLogProbs(log_probs=combined, has_prediction=_library(usable).any(usable, axis=0))
 
 
@@ -137,14 +146,14 @@ def mean(log_probs: Array, usable: Array) -> Array:
         return xp.where(count > 0, xp.log(summed) - xp.log(xp.where(count > 0, count, 1)), -np.log(log_probs.shape[2]))
 
 
-def stack(log_probs: Array, usable: Array, weights: Array) -> Array:
-    """Return the log-softmax of the weighted sum of log-probabilities, with the weights of `weights_per_clip`.
+def stack(log_probs: Array, usable: Array, weights: Array, factor: float = 1.0) -> Array:
+    """Return the log-softmax of the weighted sum of log-probabilities, which `stack_of_logits` computes.
 
     >>> log_probs = np.log([[[0.8, 0.2]], [[0.5, 0.5]]])  # combined: sqrt(0.4) and sqrt(0.1), normalised
     >>> np.exp(stack(log_probs, np.ones((2, 1), dtype=bool), np.array([0.5, 0.5]))).round(3).tolist()
     [[0.667, 0.333]]
     """
-    return log_softmax(stack_of_logits(log_probs, usable, weights))
+    return log_softmax(stack_of_logits(log_probs, usable, weights, factor))
 
 
 def mean_of_logits(logits: Array, usable: Array) -> Array:
@@ -166,8 +175,8 @@ def mean_of_logits(logits: Array, usable: Array) -> Array:
     return xp.where(has_prediction, log_sum, 0.0) - xp.where(has_prediction, log_sum_of_complement, 0.0)
 
 
-def stack_of_logits(logits: Array, usable: Array, weights: Array) -> Array:
-    """Return the weighted sum of logits, with the weights of `weights_per_clip`. Without any head, the result is 0.
+def stack_of_logits(logits: Array, usable: Array, weights: Array, factor: float = 1.0) -> Array:
+    """Return ``factor`` times the sum of logits with the weights of `weights_per_clip`; 0 for a clip without a head.
 
     >>> stack_of_logits(np.array([[[2.0]], [[-1.0]]]), np.ones((2, 1), dtype=bool), np.array([0.75, 0.25])).tolist()
     [[1.25]]
@@ -176,7 +185,7 @@ def stack_of_logits(logits: Array, usable: Array, weights: Array) -> Array:
     summed: Any = 0.0
     for of_head, has_head, of_clip in zip(logits, usable, weights_per_clip(weights, usable), strict=True):
         summed = summed + of_clip[:, None] * xp.where(has_head[:, None], of_head, 0.0)
-    return summed
+    return factor * summed
 
 
 def weights_per_clip(weights: Array, usable: Array) -> Array:

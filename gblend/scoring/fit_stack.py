@@ -1,4 +1,8 @@
-"""Fits the weights of the stack on V, by minimising the cross-entropy over the simplex (non-negative weights, sum 1).
+"""Fits the weights of the stack on V, by minimising the cross-entropy. They are non-negative, with a sum of at most 1.
+
+With a sum of exactly 1, only a head that guesses could damp overconfident heads, and it would get most of the weight. A
+sum above 1 would make the stack overconfident if almost all clips of V are right. The result is a point of the simplex
+(non-negative weights, sum 1) and a common factor.
 
 The problem is convex, for single-label and multi-label tasks. This is Newton's method: each step minimises the
 quadratic model at the current point over the simplex, and then moves towards that minimum as far as the function
@@ -8,7 +12,8 @@ min g is called the gap. SciPy's SLSQP gives no such bound.
 """
 
 from collections.abc import Callable
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
+from functools import partial
 
 import numpy as np
 import torch
@@ -22,6 +27,10 @@ HeadValues = Float[np.ndarray, "heads clips classes"]
 
 MAX_STEPS = 100
 QUADRATIC_STEPS = 2000
+TOLERANCE = 1e-8
+
+MIN_FACTOR = 0.01
+"""With a smaller factor, the probabilities of different classes would round to the same float32."""
 
 
 @dataclass(frozen=True, kw_only=True, slots=True)
@@ -30,6 +39,8 @@ class Stack:
 
     weights: Float[np.ndarray, " heads"]
     """Non-negative, with sum 1."""
+    factor: float = 1.0
+    """Common factor of the weights, from `MIN_FACTOR` to 1."""
     loss_nats: float
     """Mean cross-entropy on the clips that the weights were fitted on; NaN without clips."""
     gap_nats: float
@@ -48,6 +59,9 @@ class QuadraticModel:
     hessian: Float[np.ndarray, "weights weights"]
 
 
+Function = Callable[[Point], QuadraticModel]
+
+
 @dataclass(frozen=True, kw_only=True, slots=True)
 class Minimum:
     """Result of a minimisation."""
@@ -62,8 +76,10 @@ def fit_stack(
     log_probs: HeadValues,
     usable: Bool[np.ndarray, "heads clips"],
     labels: Int[np.ndarray, " clips"] | Bool[np.ndarray, "clips classes"],
+    *,
+    stack_sum: str = "at-most-one",
 ) -> Stack:
-    """Fit the weights of a stack.
+    """Fit the weights of a stack and their factor. With ``stack_sum="one"``, the factor is 1.
 
     Heads without any output have weight 0. Only clips with an output of all other heads are used, because the problem
     would not be convex if weights were scaled for missing heads. If there are no such clips, the weights are equal.
@@ -71,6 +87,11 @@ def fit_stack(
     >>> certain, guess = [[0.9, 0.1], [0.1, 0.9]], [[0.5, 0.5], [0.5, 0.5]]
     >>> fit_stack(np.log([certain, guess]), np.ones((2, 2), dtype=bool), np.array([0, 1])).weights.round(4).tolist()
     [1.0, 0.0]
+
+    A head that gives odds of 9 to 1, and is right with odds of 3 to 1, gets the factor ln 3 / ln 9:
+
+    >>> round(fit_stack(np.log([[[0.9, 0.1]] * 4]), np.ones((1, 4), dtype=bool), np.array([0, 0, 0, 1])).factor, 4)
+    0.5
     """
     heads = np.flatnonzero(usable.any(axis=1))
     weights = np.zeros(len(log_probs))
@@ -84,13 +105,40 @@ def fit_stack(
         logits, truth = log_probs[np.ix_(heads, clips)], labels[clips]
         for part in chunks(clips.size, heads.size * truth.shape[1]):
             logits[:, part] = logits_of(logits[:, part])
-        minimum = minimise_on_simplex(lambda point: _binary_cross_entropy(point, logits, truth), heads.size)
+        loss = partial(_binary_cross_entropy, logits=logits, truth=truth)
     else:
-        minimum = minimise_on_simplex(
-            lambda point: _cross_entropy(point, log_probs, heads, clips, labels[clips]), heads.size
-        )
+        loss = partial(_cross_entropy, log_probs=log_probs, heads=heads, clips=clips, labels=labels[clips])
+    minimum = minimise_on_simplex(loss, heads.size)
+    factor = 1.0
+    # The loss is convex, so a smaller sum can only help if less of every head would.
+    if stack_sum == "at-most-one" and loss(minimum.point).gradient.min() > TOLERANCE * (1 + abs(minimum.value)):
+        minimum = _minimise_with_smaller_sum(loss, heads.size)
+        total = float(minimum.point.sum())
+        factor = min(max(total, MIN_FACTOR), 1.0)  # Only rounding leaves this range.
+        minimum = replace(minimum, point=minimum.point / total)
     weights[heads] = minimum.point
-    return Stack(weights=weights, loss_nats=minimum.value, gap_nats=minimum.gap, clips=int(clips.size))
+    return Stack(weights=weights, factor=factor, loss_nats=minimum.value, gap_nats=minimum.gap, clips=int(clips.size))
+
+
+def _minimise_with_smaller_sum(function: Function, size: int) -> Minimum:
+    """Minimise a convex function over the non-negative points with a sum from `MIN_FACTOR` to 1."""
+    # The last corner is the origin. It acts as one more head, which gives all classes the same probability.
+    minimum = _minimise_between(function, np.eye(size, size + 1))
+    if minimum.point.sum() >= MIN_FACTOR:
+        return minimum
+    # Scaling that point up would not do: at the origin, it says nothing about which head is the least wrong.
+    return _minimise_between(function, MIN_FACTOR * np.eye(size))
+
+
+def _minimise_between(function: Function, corners: Float[np.ndarray, "weights corners"]) -> Minimum:
+    """Minimise a function over the convex combinations of some points."""
+
+    def of_fractions(fractions: Float[np.ndarray, " corners"]) -> QuadraticModel:
+        model = function(corners @ fractions)
+        return replace(model, gradient=model.gradient @ corners, hessian=corners.T @ model.hessian @ corners)
+
+    minimum = minimise_on_simplex(of_fractions, corners.shape[1])
+    return replace(minimum, point=corners @ minimum.point)
 
 
 def _cross_entropy(
@@ -136,7 +184,7 @@ def _binary_cross_entropy(
     return QuadraticModel(value=float(value) / count, gradient=gradient / count, hessian=hessian / count)
 
 
-def minimise_on_simplex(function: Callable[[Point], QuadraticModel], size: int, *, tolerance: float = 1e-8) -> Minimum:
+def minimise_on_simplex(function: Function, size: int, *, tolerance: float = TOLERANCE) -> Minimum:
     """Minimise a function, starting at the centre of the simplex.
 
     The iteration ends when the gap is at most ``tolerance`` * (1 + abs(f)), or when rounding errors allow no further

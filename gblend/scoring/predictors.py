@@ -28,7 +28,7 @@ import torch
 from jaxtyping import Bool, Float, Int
 
 from gblend.schemas.heads import FUSED, head_name
-from gblend.schemas.run import BEST_HEAD, REFIT, HeadScore, PredictionScores
+from gblend.schemas.run import BEST_HEAD, REFIT, STACK, HeadScore, PredictionScores
 from gblend.scoring.combine_heads import COMBINED, MaskedLogProbs, combine_by, log_complement, logits_of
 from gblend.scoring.compared_by import measured_by
 from gblend.scoring.fit_stack import fit_stack
@@ -51,17 +51,20 @@ class Choice:
     """Positions of the heads, from best to worst. Untrained heads are left out."""
     stack_weights: Float[np.ndarray, " heads"]
     """Weight of every head in the stack, with sum 1."""
+    stack_factor: float = 1.0
+    """Common factor of these weights."""
     stack_clips: int
     """Number of clips that these weights were fitted on."""
 
 
-def choose(valid: HeadOutputs, *, metric: str = ACCURACY) -> Choice:
+def choose(valid: HeadOutputs, *, metric: str = ACCURACY, stack_sum: str = "at-most-one") -> Choice:
     """Rank the heads by a metric and fit the stack on V, without heads that were never trained."""
     trained = np.array([head not in valid.untrained for head in valid.heads])
-    stack = fit_stack(valid.log_probs, valid.usable() & trained[:, None], valid.labels)
+    stack = fit_stack(valid.log_probs, valid.usable() & trained[:, None], valid.labels, stack_sum=stack_sum)
     return Choice(
         ranking=[head for head in rank_heads(valid, metric) if trained[head]],
         stack_weights=stack.weights,
+        stack_factor=stack.factor,
         stack_clips=stack.clips,
     )
 
@@ -72,6 +75,7 @@ def choice_of(scores: PredictionScores, heads: tuple[str, ...], task: str = "") 
     return Choice(
         ranking=[names.index(name) for name in scores.ranking if name in names],
         stack_weights=np.array([scores.stack_weights[name] for name in names]),
+        stack_factor=scores.stack_factors.get(task, 1.0),
         stack_clips=scores.stack_clips,
     )
 
@@ -104,6 +108,7 @@ def combine_outputs(predictor: str, outputs: HeadOutputs, choice: Choice) -> Mas
             torch.tensor(outputs.counted[:, part]),
             ranking=choice.ranking,
             weights=weights,
+            factor=choice.stack_factor,
             logits=torch.from_numpy(logits_of(values)).double() if needs_logits else None,
         )
         log_probs[part], has_prediction[part] = combined.log_probs, combined.has_prediction
@@ -180,6 +185,8 @@ def rank_heads(valid: HeadOutputs, metric: str = ACCURACY) -> list[int]:
 def score_predictions(valid: HeadOutputs, splits: Mapping[str, HeadOutputs]) -> PredictionScores:
     """Fit all predictors on V and score them on every split.
 
+    The weights of the stack have a sum of at most 1, also for the outputs of runs whose own stack has the sum 1.
+
     Args:
         valid: Outputs of the heads on V.
         splits: Outputs of the same heads on the splits to score.
@@ -192,9 +199,13 @@ def fit_and_score(
     splits: Mapping[str, SplitOutputs],
     refitted: Mapping[str, SplitOutputs] | None = None,
     metric: str = ACCURACY,
+    stack_sum: str = "at-most-one",
 ) -> PredictionScores:
-    """Fit all predictors on V, task by task, and score them on every split. ``metric`` chooses the best head."""
-    choices = {key: choose(outputs, metric=metric) for key, outputs in heldout.items()}
+    """Fit all predictors on V, task by task, and score them on every split.
+
+    ``metric`` chooses the best head, and ``stack_sum`` is the setting of that name.
+    """
+    choices = {key: choose(outputs, metric=metric, stack_sum=stack_sum) for key, outputs in heldout.items()}
     return PredictionScores(
         scores={
             split: score_predictors(outputs, choices, (refitted or {}).get(split)) for split, outputs in splits.items()
@@ -205,6 +216,7 @@ def fit_and_score(
             for key, choice in choices.items()
             for head, weight in zip(heldout[key].heads, choice.stack_weights.tolist(), strict=True)
         },
+        stack_factors={key: choice.stack_factor for key, choice in choices.items()},
         stack_clips=min(choice.stack_clips for choice in choices.values()),
     )
 
@@ -225,7 +237,10 @@ def score_predictors(
     names = [*([FUSED] if has_fused else []), *COMBINED, *([REFIT] if refitted else [])]
     # For example without one of two modalities, all combinations are the only head that is left.
     has_one_head = all(task.counted[choices[key].ranking].any(axis=1).sum() == 1 for key, task in outputs.items())
-    return _by_head_name({name: scores_of(BEST_HEAD if has_one_head and name in COMBINED else name) for name in names})
+    like_best_head = set(COMBINED) if has_one_head else set()
+    if any(choices[key].stack_factor != 1 for key in outputs):  # The factor also damps a single head.
+        like_best_head.discard(STACK)
+    return _by_head_name({name: scores_of(BEST_HEAD if name in like_best_head else name) for name in names})
 
 
 def score_heads(outputs: SplitOutputs) -> dict[str, HeadScore]:

@@ -100,6 +100,7 @@ def test_new_work_from_former_work_gets_both_corrections(recipe, capsys):
     printed = printed_by(f"train {recipe} --epochs 1 --in-process --out new", capsys)
     assert not is_blind("new")
     assert not has_former_segments("new")
+    assert read_json("new/config.json")["stack_sum"] == "at-most-one"
     assert BLIND not in printed
     assert EARLIER not in printed
 
@@ -125,6 +126,7 @@ def test_a_search_keeps_both_rules_in_further_trials_and_hands_them_to_no_new_wo
     printed = printed_by(TUNE.replace("--num-samples 1", "--num-samples 2"), capsys)
     assert is_blind("search/trials/0001/run")
     assert has_former_segments("search/trials/0001/run")
+    assert read_json("search/trials/0001/run/config.json")["stack_sum"] == "one"
     assert BLIND in printed
     assert BLIND in Path("search/report.html").read_text()
 
@@ -135,3 +137,4 @@ def test_a_search_keeps_both_rules_in_further_trials_and_hands_them_to_no_new_wo
     for run in ("best", "scheduled"):
         assert not is_blind(run)
         assert not has_former_segments(run)
+        assert read_json(f"{run}/config.json")["stack_sum"] == "at-most-one"

@@ -126,7 +126,8 @@ def test_preprocess_keeps_the_dataset_and_train_the_finished_run(release):
 
 
 def test_a_finished_run_repeats_its_losses_and_classifies_videos(release):
-    stored = read("finished/result.json")["scores"]["test"]
+    result = read("finished/result.json")
+    stored = result["scores"]["test"]
     with gb.load_run("finished") as run:
         run.evaluate("data", views=1, out="scores.json")
         predictions = run.predict("videos/test", data="data")
@@ -134,6 +135,9 @@ def test_a_finished_run_repeats_its_losses_and_classifies_videos(release):
     heads = [*read("finished/config.json")["modalities"], "fused"]
     losses = [[scores[head]["loss_nats"] for head in heads] for scores in (now, stored)]
     np.testing.assert_allclose(*losses, atol=1e-3)  # Processors round float32 differently, by about 1e-6 in each layer.
+    if result.get("predictions"):
+        stack = result["predictions"]["scores"]["test"]["stack"]
+        assert read("scores.json")["ways"]["stack"]["loss_nats"] == pytest.approx(stack["loss_nats"], abs=1e-3)
     assert [each.label for each in predictions] == ["high", "high", "low", "low"]
 
 

@@ -87,6 +87,7 @@ def test_begun_work_keeps_its_running_statistics_and_the_position_of_its_dropout
     added = "comparison/runs/dropout-s0"
     assert gb.load_run(added).config.precise_bn_iters == 0
     assert read_json(f"{added}/config.json")["model"]["fused_dropout_position"] == "before-projection"
+    assert read_json(f"{added}/config.json")["stack_sum"] == "one"
 
 
 def test_a_program_that_derives_its_settings_from_the_recipe_continues_and_adds_alike_runs():

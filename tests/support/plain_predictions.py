@@ -143,6 +143,7 @@ def combine_heads(heads: Predictions, run: str, *, tasks: Sequence[str]) -> Pred
                 continue
             probabilities, weights = of_clip[has], np.array([chosen["stack_weights"][name] for name in ranking])[has]
             weights = weights / weights.sum() if weights.any() else np.full(len(weights), 1 / len(weights))
+            weights *= chosen["stack_factors"][task if len(tasks) > 1 else ""]
             stack = (
                 expit(weights @ logit(probabilities)) if task == "event" else softmax(weights @ np.log(probabilities))
             )

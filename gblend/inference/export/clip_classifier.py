@@ -151,6 +151,7 @@ class ClipClassifier(nn.Module):
                 torch.stack([counted[name] for name in heads]),
                 ranking=choice.ranking,
                 weights=torch.tensor(choice.stack_weights, dtype=values.dtype, device=values.device),
+                factor=choice.stack_factor,
                 logits=values if is_multilabel[key] else None,
             )
             for name, by in combined:

@@ -182,12 +182,14 @@ def test_predictors_have_a_section(tmp_path):
     runs = read_runs(str(tmp_path))
     scores = {"test": {"fused": score(0.5), "stack": score(0.62)}}
     predictions = PredictionScores(scores=scores, ranking=("fused",), stack_weights={"fused": 1.0}, stack_clips=60)
+    predictions = replace(predictions, stack_factors={"": 0.25})
     chosen = [
         replace(r, result=replace(r.result, predictions=predictions)) if r.result.method == "equal" else r for r in runs
     ]
     page = Page(Path(write_report(compare_runs(chosen), out=str(tmp_path / "r.html"), title="t")).read_text("utf-8"))
     assert list(page.sections)[:2] == ["methods", "ways"]
     assert "0.620" in page.sections["ways"]
+    assert "stack multiplies its weights by 0.25." in page.sections["ways"]
     assert "Test accuracy of the same models with every predictor" in page.sections["ways"]
 
 

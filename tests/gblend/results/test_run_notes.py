@@ -69,6 +69,38 @@ def test_a_head_that_was_never_trained_predicts_nothing():
     )
 
 
+def stacked(factors: dict[str, float], *, seed: int = 0, predict_by: str = "stack", **settings) -> FinishedRun:
+    plain = run(seed=seed, **settings)
+    predictions = PredictionScores(
+        scores={}, ranking=("rgb", "fused"), stack_weights={}, stack_factors=factors, stack_clips=60
+    )
+    return replace(plain, result=replace(plain.result, predictions=predictions, predict_by=predict_by))
+
+
+def test_the_factors_of_stacks_are_named_beside_their_scores():
+    assert notes_on([stacked({"": 0.237})]) == (
+        "The heads are overconfident on the holdout clips, so stack multiplies its weights by 0.24.",
+    )
+    (note,) = notes_on([stacked({"verb": 0.5, "noun": 1.0}), stacked({"verb": 0.3, "noun": 0.2}), stacked({})])
+    assert note.startswith("In 2 of 3 runs with a stack, the heads are overconfident")
+    assert note.endswith("by 0.20 to 0.50.")
+
+
+def test_no_factor_is_named_if_it_is_about_one_or_another_predictor_is_scored():
+    assert (
+        notes_on([stacked({}), stacked({"": 1.0}), stacked({"": 0.999}), stacked({"": 0.2}, predict_by="mean")]) == ()
+    )
+
+
+@pytest.mark.parametrize(
+    ("predict_by", "rows"),
+    [("stack", {"equal (stack_sum one)", "equal (stack_sum at-most-one)"}), ("fused", {"equal"})],
+)
+def test_runs_with_the_former_stack_have_their_own_row_only_if_it_scores_them(predict_by, rows):
+    runs = [stacked({}, predict_by=predict_by, stack_sum="one"), stacked({"": 0.5}, seed=1, predict_by=predict_by)]
+    assert {each.result.method for each in name_by_settings(runs)} == rows
+
+
 def test_a_head_that_was_never_trained_is_named_with_its_task():
     heads = ("verb/rgb", "verb/fused", "noun/rgb", "noun/fused")
     ranking = ("verb/rgb", "verb/fused", "noun/fused")

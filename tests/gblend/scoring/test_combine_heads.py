@@ -20,8 +20,8 @@ def random_logits(strengths=(1.0, 0.5, 2.0), *, clips=150, seed=0):
     return logits + np.array(strengths)[:, None, None] * (2 * truth - 1), truth
 
 
-def fitted_stack(logits, truth) -> Stack:
-    return fit_stack(scipy.special.log_expit(logits), np.ones(logits.shape[:2], dtype=bool), truth)
+def fitted_stack(logits, truth, **options) -> Stack:
+    return fit_stack(scipy.special.log_expit(logits), np.ones(logits.shape[:2], dtype=bool), truth, **options)
 
 
 def cross_entropy(weights, logits, truth):
@@ -31,9 +31,9 @@ def cross_entropy(weights, logits, truth):
 
 @pytest.mark.parametrize("seed", range(4))
 @pytest.mark.parametrize("strengths", [(1.0, 0.5), (2.0, -1.0, 0.5), (3.0, 2.0, 2.5), (0.2, 0.1, 0.0, 3.0, 1.0, 1.0)])
-def test_the_stack_reaches_the_minimum_that_scipy_finds(strengths, seed):
+def test_the_stack_with_sum_one_reaches_the_minimum_that_scipy_finds(strengths, seed):
     logits, truth = random_logits(strengths, seed=seed)
-    fitted = fitted_stack(logits, truth)
+    fitted = fitted_stack(logits, truth, stack_sum="one")
     reference = scipy.optimize.minimize(
         lambda w: cross_entropy(w, logits, truth),
         np.full(len(strengths), 1 / len(strengths)),
@@ -125,11 +125,12 @@ def test_tensors_give_what_arrays_give(multilabel):
     log_probs = scipy.special.log_expit(logits) if multilabel else scipy.special.log_softmax(logits, axis=2)
     counted = np.random.default_rng(1).random(logits.shape[:2]) < 0.6
     given = {"log_probs": log_probs, "counted": counted, "weights": np.array([0.75, 0.0, 0.25])}
+    chosen = {"ranking": [2, 0, 1], "factor": 0.3}
     if multilabel:
         given["logits"] = logits
     heads = ["rgb", "logmel", "fused"]
-    arrays = dict(combine_heads(heads, **given, ranking=[2, 0, 1]))
-    tensors = dict(combine_heads(heads, **{name: torch.from_numpy(x) for name, x in given.items()}, ranking=[2, 0, 1]))
+    arrays = dict(combine_heads(heads, **given, **chosen))
+    tensors = dict(combine_heads(heads, **{name: torch.from_numpy(x) for name, x in given.items()}, **chosen))
     assert list(arrays) == list(tensors) == ["fused", "best-head", "mean", "stack"]
     for name, expected in arrays.items():
         np.testing.assert_allclose(tensors[name].log_probs, expected.log_probs, rtol=1e-6)

@@ -49,15 +49,15 @@ def cross_entropy(weights, head_outputs: HeadOutputs) -> float:
     return float(-joined[np.arange(len(head_outputs.labels)), head_outputs.labels].mean())
 
 
-def fitted(head_outputs: HeadOutputs):
-    return fit_stack(head_outputs.log_probs, head_outputs.usable(), head_outputs.labels)
+def fitted(head_outputs: HeadOutputs, **options):
+    return fit_stack(head_outputs.log_probs, head_outputs.usable(), head_outputs.labels, **options)
 
 
 @pytest.mark.parametrize("seed", range(6))
 @pytest.mark.parametrize("strengths", [(1.0, 0.5), (2.0, -1.0, 0.5), (3.0, 2.0, 2.5), (0.2, 0.1, 0.0, 3.0, 1.0, 1.0)])
-def test_the_stack_reaches_the_minimum_that_scipy_finds(strengths, seed):
+def test_the_stack_with_sum_one_reaches_the_minimum_that_scipy_finds(strengths, seed):
     head_outputs = outputs(strengths, seed=seed, heads=tuple("abcdef"))
-    fit = fitted(head_outputs)
+    fit = fitted(head_outputs, stack_sum="one")
     reference = scipy.optimize.minimize(
         lambda w: cross_entropy(w, head_outputs),
         np.full(len(strengths), 1 / len(strengths)),
@@ -88,6 +88,41 @@ def test_the_fit_does_not_depend_on_the_size_of_chunks(monkeypatch):
 def test_heads_worse_than_chance_get_no_weight():
     stack_of_heads = fitted(outputs((-3.0, 3.0, -3.0)))
     np.testing.assert_allclose(stack_of_heads.weights, [0, 1, 0], atol=1e-6)
+
+
+def overconfident(head_outputs: HeadOutputs, by) -> HeadOutputs:
+    log_probs = scipy.special.log_softmax(np.reshape(by, (-1, 1, 1)) * head_outputs.log_probs, axis=2)
+    return dataclasses.replace(head_outputs, log_probs=log_probs.astype(np.float32))
+
+
+def test_a_head_that_guesses_is_not_needed_to_damp_an_overconfident_one():
+    head_outputs = overconfident(outputs((2.0, 0.0), clips=600), by=(5.0, 0.01))
+    assert fitted(head_outputs, stack_sum="one").weights[1] > 0.7
+    scores = score_predictions(head_outputs, {"test": head_outputs})
+    assert scores.stack_weights == pytest.approx({"rgb": 1.0, "logmel": 0.0}, abs=1e-6)
+    assert scores.stack_factors == pytest.approx({"": 1 / 5}, abs=0.03)  # Strength 2 at variance 2 is calibrated.
+
+
+def test_at_the_smallest_factor_the_least_wrong_head_predicts_without_ties():
+    head_outputs = outputs((-3.0, -1.0, -2.0))
+    scores = score_predictions(head_outputs, {"test": outputs()})
+    assert scores.stack_factors == pytest.approx({"": 0.01})
+    assert scores.stack_weights == pytest.approx({"rgb": 0.0, "logmel": 1.0, "fused": 0.0}, abs=1e-6)
+    assert scores.scores["test"]["stack"].metrics == score_heads({"": outputs()})["logmel"].metrics
+
+
+def test_heads_that_give_all_classes_the_same_probability_keep_the_factor_one():
+    assert fitted(overconfident(outputs(), by=0.0)).factor == 1
+
+
+def test_the_factor_also_damps_the_only_head_that_is_left():
+    head_outputs = overconfident(outputs(), by=5.0)
+    alone = dataclasses.replace(head_outputs, counted=head_outputs.counted & np.array([[True], [False], [False]]))
+    scores = score_predictions(head_outputs, {"test": alone})
+    factor, by_predictor = scores.stack_factors[""], scores.scores["test"]
+    assert factor < 0.5
+    assert by_predictor["stack"].loss_nats == pytest.approx(cross_entropy([factor, 0, 0], alone))
+    assert by_predictor["mean"].loss_nats == pytest.approx(cross_entropy([1, 0, 0], alone))
 
 
 def test_two_copies_of_a_head_are_as_good_as_one():
