@@ -89,6 +89,19 @@ RULES_WITHOUT_FLAG = (
 """Only work of earlier releases has other values than their defaults."""
 
 
+def repeats_windows(settings: Settings) -> bool:
+    """Whether the passes of an epoch all show the same window of a clip, given complete, nested settings.
+
+    Only work of earlier releases does that. With balanced sampling or a transform, it too draws windows for each step.
+
+    >>> former = TrainConfig(name="doc", min_epoch_steps=8, pass_windows="repeated").to_json()
+    >>> repeats_windows(former), repeats_windows(former | {"sampling": "balanced"})
+    (True, False)
+    """
+    draws_by_step = settings["sampling"] == "balanced" or any(settings["input"]["transforms"].values())
+    return settings[PASS_WINDOWS] == "repeated" and settings["min_epoch_steps"] > 0 and not draws_by_step
+
+
 def idle_rules(settings: Settings) -> set[str]:
     """Return the `RULES` that cannot change a run with these complete, nested settings.
 
@@ -106,8 +119,7 @@ def idle_rules(settings: Settings) -> set[str]:
     if not (model["fused_layers"] and model["fused_projection"]):
         idle.add("model.fused_dropout_position")
     has_windows = not settings["modalities"] or any(name in STORED_MODALITIES for name in settings["modalities"])
-    draws_by_step = settings["sampling"] == "balanced" or any(settings["input"]["transforms"].values())
-    if not (settings["min_epoch_steps"] and has_windows) or draws_by_step:
+    if not (has_windows and repeats_windows({**settings, PASS_WINDOWS: "repeated"})):
         idle.add(PASS_WINDOWS)
     has_flow = not settings["modalities"] or "flow" in settings["modalities"]
     if not (has_flow and settings["input"]["frame_sampling"] == "segments"):

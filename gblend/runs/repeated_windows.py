@@ -8,7 +8,7 @@ an epoch repeat each other (``pass_windows``).
 from collections.abc import Collection, Iterable, Sequence
 
 from gblend.config import InputConfig, TrainConfig
-from gblend.config.settings import PASS_WINDOWS, Settings, idle_rules, with_defaults
+from gblend.config.settings import Settings, repeats_windows, with_defaults
 from gblend.data.batches import steps_per_epoch
 from gblend.data.run_data import RunData
 from gblend.methods import RunSpec, method_of_row, modality_of_row, name_in_row
@@ -29,17 +29,17 @@ def repetition_notes(specs: Sequence[RunSpec], config: TrainConfig, loaded: RunD
     clips = len(loaded.train)
     settings = {spec.method: with_own_settings(spec.method, config).to_json() for spec in specs}
     notes = []
-    if any(_repeats(own, method=name, modalities=loaded.modalities, clips=clips) for name, own in settings.items()):
+    if any(_is_affected(own, method=name, modalities=loaded.modalities, clips=clips) for name, own in settings.items()):
         notes.append(REPEATED_WINDOWS)
     if config.init and specs:
         notes += _replay_notes(config, {spec.seed for spec in specs}, data=data, clips=clips)
     return notes
 
 
-def _repeats(settings: Settings, *, method: str, modalities: Collection[str], clips: int) -> bool:
+def _is_affected(settings: Settings, *, method: str, modalities: Collection[str], clips: int) -> bool:
     """Whether the former rule changes a run, given its nested settings and the modalities and clips of its job."""
     settings = with_defaults(settings)
-    if settings[PASS_WINDOWS] != "repeated" or PASS_WINDOWS in idle_rules(settings):
+    if not repeats_windows(settings):
         return False
     has_one_pass = steps_per_epoch(clips, settings["batch_size"]) >= settings["min_epoch_steps"]
     if has_one_pass or method_of_row(method).has_solver:
@@ -61,11 +61,11 @@ def repeated_window_notes(runs: Iterable[FinishedRun]) -> list[str]:
 
 
 def _has_repeated_windows(run: FinishedRun) -> bool:
-    if run.config.get(PASS_WINDOWS) != "repeated" or not run.config.get("min_epoch_steps"):
+    if not repeats_windows(with_defaults(run.config)):  # Then its inputs need not be read.
         return False
     inputs = stored_inputs(run.directory)
     modalities = inputs.modalities if inputs else run.config["modalities"] or STORED_MODALITIES
-    return _repeats(run.config, method=run.result.method, modalities=modalities, clips=run.result.train_clips)
+    return _is_affected(run.config, method=run.result.method, modalities=modalities, clips=run.result.train_clips)
 
 
 def _replay_notes(config: TrainConfig, seeds: Collection[int], *, data: str, clips: int) -> list[str]:

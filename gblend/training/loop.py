@@ -20,6 +20,7 @@ import torch
 from torch import Tensor
 
 from gblend.config import TrainConfig
+from gblend.config.settings import repeats_windows
 from gblend.data.batches import MIN_CLIPS, Batch, batch_sizes, passes_per_epoch, training_batches, training_loader
 from gblend.data.inputs import to_inputs
 from gblend.data.randomness import ALL_RANKS, preserve_random_state, seed_generators, seed_of
@@ -165,7 +166,7 @@ def train_networks(
         is_resumed = False
 
         # A clip that comes several times in an epoch needs a window for each time, so the step must be in its seed.
-        draws_by_step = weights is not None or (len(passes) > 1 and _draws_in_each_pass(config))
+        draws_by_step = weights is not None or (len(passes) > 1 and not repeats_windows(config.to_json()))
         first_step = train_state.step if draws_by_step else None
         loader = (
             () if train_state.has_diverged else training_loader(clips, batches[train_state.step :], entropy, first_step)
@@ -235,11 +236,6 @@ def _begin_epoch(train_state: TrainState, data: RunData, config: TrainConfig, en
             )
         if not torch.equal(weights, usual):
             train_state.sample_weights = weights
-
-
-def _draws_in_each_pass(config: TrainConfig) -> bool:
-    """Whether a clip gets a new window in each pass. With a transform, it does in work of earlier releases too."""
-    return config.pass_windows == "independent" or bool(config.input.transforms.names())
 
 
 def _choose_batches(
