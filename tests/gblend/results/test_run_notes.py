@@ -7,6 +7,7 @@ import pytest
 
 from gblend.config import OptimConfig
 from gblend.recipes import small_cpu
+from gblend.report.comparison_report import _difference_notes
 from gblend.results.comparison import compare_runs
 from gblend.results.run_notes import divergence, has_diverged, name_by_settings, notes_on, require_useful
 from gblend.runs.finished_runs import FinishedRun
@@ -99,6 +100,12 @@ def test_no_factor_is_named_if_it_is_about_one_or_another_predictor_is_scored():
 def test_runs_with_the_former_stack_have_their_own_row_only_if_it_scores_them(predict_by, rows):
     runs = [stacked({}, predict_by=predict_by, stack_sum="one"), stacked({"": 0.5}, seed=1, predict_by=predict_by)]
     assert {each.result.method for each in name_by_settings(runs)} == rows
+
+
+def test_a_report_names_the_rule_of_the_stack_only_if_runs_with_a_stack_differ_in_it():
+    (note,) = _difference_notes([stacked({}, stack_sum="one"), stacked({"": 0.5}, seed=1)])
+    assert "differ in stack_sum," in note
+    assert _difference_notes([run("naive", stack_sum="one"), stacked({"": 0.5})]) == []
 
 
 def test_a_head_that_was_never_trained_is_named_with_its_task():
