@@ -6,7 +6,7 @@ DIGITS is the folder of `benchmarks.studies.digit_clips`, and FEATURES are datas
 test. The trials of each task and schedule run one after another, in many random orders. The loss is how far the final
 score of the winner is below that of the winner without cuts, on val. The test split is not read.
 
-The figures in docs/tuning.md are from six searches of 24 random, fully trained trials, replayed through six stopping
+The figures in docs/results.md are from six searches of 24 random, fully trained trials, replayed through six stopping
 rules, each in 50 orders of the trials. The limit of 0.01 for the loss is less than the variation between seeds.
 Parallel trials may be cut differently.
 """
