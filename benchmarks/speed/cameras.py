@@ -4,6 +4,20 @@
 
 "in full" is the sampling of release 0.4.0, without skipping. "skipping" gives the same frames, for directories and
 models of that release. TorchCodec, if it is installed, reads the frames of the bursts. Audio is left out of all.
+
+These are the median CPU seconds of three rounds on one hyperthread of an AMD EPYC. Key frames are 1 s apart, unless the
+row has another interval. In MPEG-TS, gblend cannot seek, and so decodes all frames.
+
+    video                                      in full   TorchCodec   bursts
+    H.264, 1080p, 10 s                             3.8          1.8     0.92
+    H.264, 1080p, 60 s                            22.4          3.9      2.1
+    HEVC with HLG, 1080p, 60 s                    20.7          7.0      3.5
+    H.264, 720p, key frames 5 s apart, 10 s       0.64          1.4     0.55
+    the same, 60 s                                 3.7          4.5      2.3
+    H.264 in MPEG-TS, 720p, 10 s                  1.04          2.2     1.07
+
+Decoding the bursts takes as long for a ten-minute video as for a one-minute video. `predict` with audio (``--runs``)
+takes 1.0 to 1.4 times as long, the more so the longer the model's clips are.
 """
 
 import argparse

@@ -5,6 +5,8 @@
 The jobs train ``small-cpu`` on generated frames and log-mel. The real time is that of the whole command, with its
 imports and its report, which the projection leaves out. ``growth`` times the dry run itself, at ten times the clips.
 It needs idle cores.
+
+On a Xeon, a dry run on 6,000 clips takes 1.11 times as long as one on 600. docs/benchmarks.md has the other figures.
 """
 
 import argparse

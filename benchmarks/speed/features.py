@@ -10,6 +10,8 @@ nothing.
 Both train in one process and take turns, one epoch at a time. Each epoch of gblend is compared with the plain ones just
 before and after it, and the median of these ratios counts. The first epoch is not measured. Without ``--data``, the
 script makes a table of features and preprocesses it, which takes most of its time.
+
+On an AMD EPYC, with RAVDESS as ``--data``, gblend takes 1.35 times the CPU time of the plain loop.
 """
 
 import argparse

@@ -13,6 +13,10 @@ The speed of a core depends on the other programs on the machine. So the job and
 of the job is compared with the loops before and after it, and the median of these ratios counts.
 
 Single runs vary greatly, so docs/benchmarks.md has medians of three runs.
+
+Other tools (``--only speed``) write no shards or ledger, and make no checks. On an AMD EPYC and with ``--flow.preset
+fast``, ffmpeg with flow and log-mel in Python takes 1.5 times gblend's CPU time. With neither flow nor audio,
+``ray.data.read_videos`` takes 1.2 times the CPU time of gblend's whole job, and TorchCodec 0.5 times.
 """
 
 import argparse

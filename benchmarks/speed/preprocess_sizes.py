@@ -4,6 +4,8 @@
 
 Memory is the peak of the job's largest process, for one shard of raw frames with 3.9 MB a clip. The CPU time is that of
 the whole command, for log-mel of generated videos of 720p and 10 s.
+
+On an AMD EPYC, a shard of 200 clips takes 1.06 times the peak memory of one of 20 clips.
 """
 
 import argparse

@@ -4,6 +4,9 @@
 
 A command has ended when its output is closed, as for ``run=$(gblend train ...)``. Each figure is a median over the
 rounds; a first round fills the caches and does not count.
+
+On an AMD EPYC, ``gblend train`` on 150 vectors takes 1.40 times as long as the plain script, and 0.78 times if the run
+is already finished.
 """
 
 import argparse
