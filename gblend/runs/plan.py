@@ -1,7 +1,6 @@
 """Planning a list of runs: everything that can be checked and counted before a cluster is needed."""
 
 import logging
-import math
 from collections import defaultdict
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass, field, replace
@@ -10,8 +9,6 @@ from itertools import product
 from typing import Literal
 
 import torch
-from torch import Tensor, nn
-from torch.autograd.graph import saved_tensors_hooks
 
 from gblend.config import ComputeConfig, TrainConfig
 from gblend.config.custom_code import MOVE_TO_MODULE, require_importable
@@ -25,12 +22,9 @@ from gblend.errors import InputError
 from gblend.methods import RunSpec, check_methods, find_method, needed_runs, with_needed_runs
 from gblend.methods.own_settings import with_own_settings
 from gblend.methods.planning import needing_holdout
-from gblend.networks.backbones.audio_from_transformers import AudioFeatures
-from gblend.networks.backbones.encoder import PretrainedEncoder
-from gblend.networks.prepare import prepare_for_training, require_audio_rate
+from gblend.runs.checked_network import check_network, run_facts
 from gblend.runs.checkpoints import delete_checkpoints, require_workers, saved_by
 from gblend.runs.divergence import can_try_again
-from gblend.runs.flow_notes import planned_flow_notes
 from gblend.runs.identity.dataset_location import DatasetLocation, read_location, write_location
 from gblend.runs.identity.leaks import seen_by, training_leaks
 from gblend.runs.identity.run_files import (
@@ -40,7 +34,6 @@ from gblend.runs.identity.run_files import (
     run_settings,
     settings_to_keep,
 )
-from gblend.runs.memory_count import MEASURED_CLIPS, empty_inputs
 from gblend.runs.mirrored_classes import mirrored_class_notes
 from gblend.runs.progress import branch_epochs, network_epochs
 from gblend.runs.repeated_windows import repetition_notes
@@ -51,7 +44,6 @@ from gblend.schemas.run import CONFIG_FILE, RESULT_FILE, STATE_DIRECTORY
 from gblend.storage.documents import read_object
 from gblend.storage.files import delete
 from gblend.training.loss import class_weights_by_task
-from gblend.training.precise_bn import trained_norms
 
 logger = logging.getLogger(__name__)
 
@@ -208,7 +200,7 @@ def make_plan(
         variants[repr(with_own_settings(name, config))].append(name)
     start, leaks = _describe_source(loaded, config, data) if config.init and unfinished else ("", [])
     networks = [
-        _check_network(loaded, with_own_settings(names[0], config), compute, names) for names in variants.values()
+        check_network(loaded, with_own_settings(names[0], config), compute, names) for names in variants.values()
     ]
     padding = short_clip_notes(data, config.input, modalities) if unfinished else []
     repeats = repetition_notes([run.spec for run in runs if not run.is_finished], config, loaded, data=data)
@@ -229,7 +221,7 @@ def make_plan(
         start=start,
         group=group,
         clips=ClipCounts.of(loaded),
-        facts=_run_facts(loaded, networks) if networks else None,
+        facts=run_facts(loaded, networks) if networks else None,
     )
 
 
@@ -329,94 +321,3 @@ def _check_transforms(loaded: RunData, config: TrainConfig) -> None:
             )
         if isinstance(clips := loaded.train.select_modalities((modality,)), StoredClipDataset):
             clips.samples([(int(clips.index.present[modality].argmax()), (0,))])
-
-
-@dataclass(frozen=True, kw_only=True, slots=True)
-class _CheckedNetwork:
-    """The properties of a model that a plan keeps (`Plan.memory_bytes`, `Plan.notes`, `RunFacts`)."""
-
-    memory_bytes: int
-    has_whisper: bool
-    trains_encoders: bool
-    trains_batch_norm: bool
-    flow_notes: tuple[str, ...]
-
-
-def _run_facts(loaded: RunData, networks: Sequence[_CheckedNetwork]) -> RunFacts:
-    return RunFacts(
-        modalities=loaded.modalities,
-        has_multi_label=any(task.kind == "multi" for task in loaded.tasks.values()),
-        has_val="val" in loaded.splits,
-        has_whisper=any(network.has_whisper for network in networks),
-        trains_encoders=any(network.trains_encoders for network in networks),
-        trains_batch_norm=any(network.trains_batch_norm for network in networks),
-    )
-
-
-def _check_network(
-    loaded: RunData, config: TrainConfig, compute: ComputeConfig, methods: Sequence[str]
-) -> _CheckedNetwork:
-    """Make the model of the methods with these settings once, so that an invalid one fails before a worker starts."""
-    network = start_model(loaded, config, seed=0).model
-    require_audio_rate(network, loaded.spec)
-    for modality, encoder in network.encoders.items():
-        if isinstance(encoder, PretrainedEncoder) and encoder.fewest_frames > config.input.frames:
-            logger.warning(
-                f"note: the encoder of {modality} reads {encoder.fewest_frames} frames, so the {config.input.frames} "
-                f"of a window are repeated, which hides motion; a new run needs --input.frames {encoder.fewest_frames}"
-            )
-    trains_encoders = any(each.requires_grad for each in network.encoders.parameters())
-    for name in () if trains_encoders else methods:
-        if find_method(name).changes_only_encoders:
-            problem = f"method {name} acts on the encoders, which are frozen; use --model.encoders.trained all"
-            if config.model.fine_tunes_loaded:
-                raise InputError(problem)
-            logger.warning(f"warning: {problem}")  # Releases have accepted it with models that are frozen by name.
-    memory_bytes = 0
-    if compute.gpus_per_worker == 0.0:
-        memory_bytes = estimate_memory_bytes(network, loaded, config, workers=compute.world_size)
-        copies = max(find_method(name).encoder_copies for name in methods)
-        memory_bytes += (copies - 1) * int(memory_bytes - PROCESS_BYTES)
-        memory_bytes += max(find_method(name).memory_bytes(loaded) for name in methods)
-    prepare_for_training(network, config, compute)
-    has_whisper = any(isinstance(part, AudioFeatures) and part.is_whisper for part in network.modules())
-    return _CheckedNetwork(
-        memory_bytes=memory_bytes,
-        has_whisper=has_whisper,
-        trains_encoders=trains_encoders,
-        trains_batch_norm=bool(trained_norms(network)),
-        flow_notes=tuple(planned_flow_notes(network, config, methods)),
-    )
-
-
-PROCESS_BYTES = 500e6
-"""Memory of a process with PyTorch and the clips that it has read ahead."""
-
-PARAMETER_COPIES = 8
-"""Memory of the parameters, as a multiple of their size: the model, its gradients and two moments of the optimizer,
-for the run and for a probe."""
-
-
-def estimate_memory_bytes(network: nn.Module, data: RunData, config: TrainConfig, *, workers: int) -> int:
-    """Return the memory that each worker of a run needs on a CPU.
-
-    Between the forward and the backward pass, most of the memory holds the activations of all layers. Their size is
-    measured with two empty clips. The model must not be used afterwards, because its BatchNorm has seen them.
-
-    ``workers`` processes share every batch.
-    """
-    sizes: dict[int, int] = {}
-
-    def keep(tensor: Tensor) -> Tensor:
-        storage = tensor.untyped_storage()
-        sizes[storage.data_ptr()] = storage.nbytes()
-        return tensor
-
-    parameters = {parameter.untyped_storage().data_ptr() for parameter in network.parameters()}
-    with torch.random.fork_rng(devices=[]), saved_tensors_hooks(keep, lambda tensor: tensor):
-        outputs = network(empty_inputs(data, config))
-    clip_bytes = sum(size for at, size in sizes.items() if at not in parameters) / MEASURED_CLIPS
-    del outputs  # Until here, no storage was freed, so no two had the same address.
-    clips = math.ceil(config.batch_size / config.micro_batches / workers)
-    parameter_bytes = sum(parameter.numel() * parameter.element_size() for parameter in network.parameters())
-    return int(PROCESS_BYTES + clips * clip_bytes + PARAMETER_COPIES * parameter_bytes)

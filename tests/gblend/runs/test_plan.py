@@ -10,9 +10,10 @@ from gblend.config import BlendConfig, ComputeConfig, EncodersConfig, ModelConfi
 from gblend.data.run_data import load_run_data
 from gblend.methods import RunSpec
 from gblend.networks.make_model import make_model
+from gblend.runs.checked_network import PARAMETER_COPIES, PROCESS_BYTES, estimate_memory_bytes
 from gblend.runs.checkpoints import CheckpointManager
 from gblend.runs.identity.run_files import identifying_settings, run_settings
-from gblend.runs.plan import PARAMETER_COPIES, PROCESS_BYTES, estimate_memory_bytes, make_plan
+from gblend.runs.plan import make_plan
 from gblend.runs.runner import Runner
 from tests.gblend.data.test_tensor_column import run_config, with_column
 from tests.support.tiny import MEL_FRAMES, tiny_config, tiny_data
