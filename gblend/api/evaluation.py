@@ -2,9 +2,10 @@
 
 import logging
 import os
-from collections.abc import Mapping, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from contextlib import closing
 from dataclasses import replace
+from functools import cache
 from typing import Any, Literal
 
 import pyarrow as pa
@@ -113,8 +114,16 @@ def device_for_files(compute: ComputeConfig | None, *, missing: str, without: Se
     return "cuda" if compute.gpus or compute.gpus_per_worker else "cpu"
 
 
+def resources_by_dataset(compute: ComputeConfig | None) -> Callable[[str], ComputeConfig]:
+    """Return a function that chooses the resources for a dataset once.
+
+    Beside running workers, a second choice could differ, and replace them.
+    """
+    return cache(lambda data: with_gpu_resources(resolve_compute(compute, data)))
+
+
 def evaluate_dataset(
-    run: FinishedRun, task: EvaluationTask, compute: ComputeConfig | None, evaluator: Evaluator, *, out: str
+    run: FinishedRun, task: EvaluationTask, resources: Callable[[str], ComputeConfig], evaluator: Evaluator, *, out: str
 ) -> Evaluation:
     """Score a split, and write its files.
 
@@ -127,8 +136,7 @@ def evaluate_dataset(
     if is_other and (others := [name for name in read_dataset_info(data).splits if name != task.split]):
         logger.info(f"{data} has clips in {' and '.join(others)}, too; --split chooses them")
     task = replace(task, data=data, clips_out=clip_scores_path(out))
-    compute = with_gpu_resources(resolve_compute(compute, data))
-    scores = evaluator.evaluate(task, compute, storage=out.rpartition("/")[0])
+    scores = evaluator.evaluate(task, resources(data), storage=out.rpartition("/")[0])
     if out:
         write_json(out, to_json(scores))
     return Evaluation(scores, path=out)
@@ -152,6 +160,7 @@ def evaluate_runs(
             raise InputError(f"{data} is not the dataset of {run.directory}; evaluate single runs on other datasets")
         if absent := [member for member in ensembles.get(run.directory, {}).values() if member not in paths]:
             raise InputError(f"{run.directory} joins {absent[0]}, which is not among the runs; add it")
+    resources = resources_by_dataset(compute)
     with closing(Evaluator()) as evaluator:
         for number, run in enumerate(sorted(runs, key=lambda run: run.directory in ensembles), 1):
             logger.info(f"[{number}/{len(runs)}] evaluating {run.name}")
@@ -161,7 +170,7 @@ def evaluate_runs(
                 write_json(out, to_json(evaluate_ensemble(run, members, clips_out=clip_scores_path(out))))
             else:
                 task = EvaluationTask(run=run.directory, data=data, split=split, views=views, precision=precision)
-                evaluate_dataset(run, task, compute, evaluator, out=out)
+                evaluate_dataset(run, task, resources, evaluator, out=out)
 
 
 def score_table(scores: Mapping[str, HeadScore]) -> str:

@@ -6,7 +6,13 @@ from contextlib import closing
 from dataclasses import replace
 from typing import TYPE_CHECKING, Any, Literal
 
-from gblend.api.evaluation import Evaluation, are_labelled_files, device_for_files, evaluate_dataset
+from gblend.api.evaluation import (
+    Evaluation,
+    are_labelled_files,
+    device_for_files,
+    evaluate_dataset,
+    resources_by_dataset,
+)
 from gblend.api.prediction_inputs import media_root
 from gblend.api.run_models import RunModels
 from gblend.api.settings.gpus import require_device
@@ -99,4 +105,4 @@ class EvaluationMixin(RunModels):
             run=self.path, data=data, split=split, views=windows, missing=missing, without=without, precision=precision
         )
         with closing(Evaluator()) as evaluator:
-            return evaluate_dataset(self._finished, task, compute, evaluator, out=out)
+            return evaluate_dataset(self._finished, task, resources_by_dataset(compute), evaluator, out=out)

@@ -11,6 +11,7 @@ import logging
 from collections.abc import Callable
 from contextlib import closing
 from dataclasses import replace
+from functools import cache
 
 from gblend.config import ComputeConfig
 from gblend.data.choose_window import CENTRAL
@@ -23,6 +24,7 @@ from gblend.results.text_format import decimal, with_interval
 from gblend.results.views import with_scores
 from gblend.runs.evaluation_files import clip_scores_path, read_evaluation
 from gblend.runs.identity.run_files import delete_ray_directories
+from gblend.runs.stack_notes import stack_notes
 from gblend.search.choice import has_run, read_trial_run
 from gblend.search.final_comparison import UNSEARCHED, WINNER
 from gblend.search.point_text import method_text
@@ -49,6 +51,7 @@ def score_models(search: Search, selection: Selection, *, resources: Callable[[]
     delete_ray_directories(storage)  # A driver that was killed may have left some.
     # The winner comes last, so that its score never appears without that of its baseline.
     trials = [trial for trial in reversed(_rows(selection).values()) if not exists(_scores_path(search.out, trial))]
+    resources = cache(resources)  # Beside running workers, the choice could differ, and replace them.
     with closing(Evaluator()) as evaluator:
         for trial in trials:
             logger.info(f"scoring the model of trial {trial.number} on {search.final_split}")
@@ -96,7 +99,8 @@ def compare_models(out: str, selection: Selection) -> FinalResult | None:
         scores = read_evaluation(path)
         runs.append(replace(run, result=with_scores(run.result, scores)))
         files[run.directory, scores.split] = path
-        notes += scores.notes
+        notes += [note for note in scores.notes if note not in stack_notes([run.result])]
+    notes += stack_notes(run.result for run in runs)  # One for both models, whose factors may differ.
     stored = StoredPredictions(runs, evaluations=files)
     with stored.reading() as read:
         results = [run.result for run in runs]
