@@ -26,10 +26,8 @@ from tests.support.type_checks import check_types
 # Python's own default: the tests start hundreds of processes, and without `__pycache__` each would compile gblend.
 os.environ.pop("PYTHONDONTWRITEBYTECODE", None)
 sys.dont_write_bytecode = False
-if (
-    os.environ.get("GBLEND_TYPE_CHECKS") != "0"
-):  # They take up to a third of the time, so only the quick tests have them.
-    check_types()
+if (TYPE_CHECKS := os.environ.get("GBLEND_TYPE_CHECKS")) != "0":  # They take time, so only the quick tests have them.
+    check_types(of_all_modules=TYPE_CHECKS == "all")
 
 # Several test processes share the cores, and say so as users do. Ray gets no settings here, which could hide a fault.
 os.environ.setdefault("OMP_NUM_THREADS", "1")

@@ -7,6 +7,7 @@ import pytest
 
 from gblend.pipelines.annotations.audio_files import folders_near
 from gblend.runs.identity.seen_clips import SeenClips
+from tests.support.type_checks import is_in_sample
 
 pytestmark = pytest.mark.skipif(os.environ.get("GBLEND_TYPE_CHECKS") == "0", reason="annotations are not checked")
 
@@ -16,6 +17,12 @@ def test_checks_leave_the_global_generator_alone() -> None:
     folders_near(["a.mp4", "b.mp4"])
     SeenClips(stores=["a", "b"])  # Its module has axes, so jaxtyping checks it.
     assert random.getstate() == before
+
+
+def test_a_module_of_the_sample_is_checked() -> None:
+    assert is_in_sample(folders_near.__module__)
+    with pytest.raises(TypeError, match="violates type hint"):
+        folders_near(7)
 
 
 def test_a_wrong_item_is_noticed_also_after_the_first() -> None:

@@ -43,4 +43,5 @@ jobs:
         run: sudo npm install --global --ignore-scripts azurite@3.35.0
       - run: make ${{ matrix.part }}
         env:
+          GBLEND_TYPE_CHECKS: all
           PIP_NO_CACHE_DIR: "1"
