@@ -196,8 +196,7 @@ Accuracy was not measured with more clips per step."""
 def for_dataset(config: TrainConfig, *, clips: int) -> TrainConfig:
     """Replace an `Auto` batch size by the batch size for a dataset with this number of clips.
 
-    Half as many steps take about half of the time, and score the same if there are enough of them
-    (docs/benchmarks.md).
+    Half as many steps take about half of the time, and score the same if there are enough of them.
 
     >>> [for_dataset(features(), clips=clips).batch_size for clips in (1_000, 20_000, 300_000)]
     [32, 64, 128]

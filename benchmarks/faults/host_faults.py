@@ -12,7 +12,12 @@ The hosts are Linux namespaces, so the script needs root, and gcc. The times in 
 each, on hosts that shared two busy hyperthreads of an AMD EPYC.
 
 No clock decides which attempt may write. An owner file is also deleted when its job ends or another job takes the
-directory, and the successor of a run or a shard deletes its predecessor's temporary files.
+directory, and the successor of a run or a shard deletes its predecessor's temporary files. A worker checks that file
+before each write. If it stalls after the check, it may still finish the write: in a bucket during the whole upload, and
+on a file system only just before the rename, except for the files in a run's ``state/``, which are written in place.
+
+With the link of one of two workers cut, the run continued after 120 s. A clock that jumped ahead by five hours changed
+no result.
 """
 
 import argparse

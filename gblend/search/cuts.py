@@ -1,4 +1,4 @@
-"""When a scheduler may first stop a trial. docs/tuning.md has the replay by which the default was chosen.
+"""When a scheduler may first stop a trial. docs/results.md has the replay by which the default was chosen.
 
 Early scores rank trials by how fast they start, and during a warm-up even in reverse. So trials are first compared
 at a rung after the warm-up, at the same fraction of their epochs. A trial whose settings apply late stops only at its

@@ -3,7 +3,7 @@
 #   kubectl apply -f jobs/cluster/rayjob-tune.yaml
 #   kubectl logs -f job/gblend-tune
 #
-# It is the search of docs/guides/kinetics.md. On Kinetics-400, it takes an estimated 1,100 to 1,800 GPU hours on A10G, if
+# It is the search of docs/guides/kinetics.md. On Kinetics-400, it takes an estimated 870 to 1,400 GPU hours on A10G, if
 # one trains 40 windows per second; the guide's lower figure is for H200. To predict with the winner's model, give
 # rayjob-predict.yaml --run /shared/search. A dataset in a bucket is copied to each node if it fits --cache-gib (100); then add its size
 # to ephemeral-storage.
