@@ -1,5 +1,7 @@
 """A clip has the probabilities that it has in the dataset, however it is given."""
 
+from itertools import combinations
+
 import numpy as np
 import pandas as pd
 import pytest
@@ -10,6 +12,9 @@ from gblend.schemas import Task
 from tests.support.media import gray_level, steady, tone, write_media
 from tests.support.small_classifiers import HERE
 from tests.support.tone_videos import RGB, SETTINGS
+
+ROUNDING = 1e-4
+"""Relative error of a probability from the rounding of logits in single precision."""
 
 pytestmark = pytest.mark.in_process
 
@@ -57,7 +62,9 @@ def made(tmp_path_factory):
         for clip in (clip for data in datasets for clip in model.open_clips(data)):
             outputs = model({name: values[None] for name, values in clip["inputs"].items()})
             expected[clip["clip_id"]] = {head: values[0].detach().numpy() for head, values in outputs.items()}
-        assert len({tuple(np.log(each["logmel"]).round(2)) for each in expected.values()}) == len(CLIPS)
+        assert len(expected) == len(CLIPS)
+        for one, other in combinations(expected.values(), 2):  # Otherwise a test could take one clip for another.
+            assert not all(np.allclose(one[head], other[head], rtol=3 * ROUNDING, atol=0) for head in one)
         yield root, run, expected
 
 
@@ -85,8 +92,8 @@ def test_a_clip_has_the_same_probabilities_in_every_form(made, tmp_path, clip, f
     (prediction,) = (
         each for each in run.predict(given, videos=with_root, views=1) if each.file.endswith(row["path"][2:])
     )
-    for head, probabilities in expected[clip].items():  # Up to the rounding of logits in single precision.
-        np.testing.assert_allclose(prediction.outputs[head], probabilities, rtol=1e-4, err_msg=head)
+    for head, probabilities in expected[clip].items():
+        np.testing.assert_allclose(prediction.outputs[head], probabilities, rtol=ROUNDING, err_msg=head)
 
 
 @pytest.mark.parametrize(
