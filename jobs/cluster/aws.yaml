@@ -10,7 +10,7 @@
 #            aws ssm get-parameter --region us-west-2 --query Parameter.Value --output text \
 #              --name /aws/service/deeplearning/ami/x86_64/base-oss-nvidia-driver-gpu-ubuntu-24.04/latest/ami-id
 #          (or ...-ubuntu-22.04/...). Without one Ray takes an image of Ubuntu 18.04, whose driver is too old.
-# ACCOUNT  and two instance profiles; where one is given, Ray makes no role of its own. gblend-head may start machines:
+# ACCOUNT  your account's number. Create its two instance profiles first, for Ray makes none. gblend-head may start machines:
 #          the managed policy AmazonEC2FullAccess, or less, and iam:PassRole on the role of gblend-node. Both may list,
 #          read, write and delete in your bucket: jobs start on the head node and check data and runs there.
 #          For an image in ECR, both also need the managed policy AmazonEC2ContainerRegistryReadOnly.

@@ -4,9 +4,9 @@
 #   kubectl logs -f job/gblend-tune
 #
 # It is the search of docs/guides/kinetics.md. On Kinetics-400, it takes an estimated 870 to 1,400 GPU hours on A10G, if
-# one trains 40 windows per second; the guide's lower figure is for H200. To predict with the winner's model, give
-# rayjob-predict.yaml --run /shared/search. A dataset in a bucket is copied to each node if it fits --cache-gib (100); then add its size
-# to ephemeral-storage.
+# one trains 40 windows per second, which we have not measured; the guide's lower figure is for H200. To predict with the
+# winner's model, give rayjob-predict.yaml --run /shared/search. A dataset in a bucket is copied to each node if it fits
+# --cache-gib (100); then mount a volume of its size at /tmp.
 #
 # Yours to fill in: image (jobs/cluster/Dockerfile), GPU_TYPE, sizes, paths, and a claim `gblend` of storage that many
 # nodes can write (ReadWriteMany); or s3:// in place of the paths, no volumes, and in every pod the service account that
