@@ -22,6 +22,8 @@ Both run in turns. Each pass of the loader is compared with the passes of the lo
 of these ratios counts. Loader processes and Ray Data (``--ingest ray``) use other cores, so the table compares their
 elapsed time and not their CPU time. With ``--beside CHECKOUT``, the table compares Ray Data with that of another
 checkout instead.
+
+On an AMD EPYC, the loader reads 0.93 to 1.03 times the plain loop's windows per CPU second (``--only loop``).
 """
 
 import argparse

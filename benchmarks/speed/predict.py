@@ -8,6 +8,9 @@ ones. The videos need audio.
 On the CPU, the model is that of `gblend auto`, the videos have 10 s, and the plain script has the same decoding and
 encoders (plain_predict.py). Both programs take turns, and each figure is the median of the ratios within the rounds.
 CPU time includes that of the decoder processes.
+
+On an AMD EPYC and with ``--only cpu --clips 12``, a warm call takes 0.96 times the time of the plain script, and the
+start 1.29 times. gblend predicts 0.94 times the script's clips per CPU second.
 """
 
 import argparse

@@ -12,7 +12,9 @@ table has it in a separate column, beside the CPU time of the whole run.
 The speed of a core depends on the other programs on the machine. So the job and the plain loop run in turns, each run
 of the job is compared with the loops before and after it, and the median of these ratios counts.
 
-Single runs vary greatly, so docs/benchmarks.md has medians of three runs.
+Single runs vary greatly, so the figures here and in docs/benchmarks.md are medians of three runs. On an AMD EPYC and
+with ``--flow.preset fast``, the job has 0.99 times the clips per CPU second of a plain loop with the same decoding,
+flow and log-mel.
 
 Other tools (``--only speed``) write no shards or ledger, and make no checks. On an AMD EPYC and with ``--flow.preset
 fast``, ffmpeg with flow and log-mel in Python takes 1.5 times gblend's CPU time. With neither flow nor audio,

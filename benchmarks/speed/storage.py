@@ -5,8 +5,18 @@
 Each video first becomes a clip like those of Kinetics: looped or cut to 10 s, with 340 x 256 px and 30 frames/s.
 The table has the least and the greatest value over the videos.
 
-The clip is encoded without audio, by x264 with ``veryfast`` and CRF 18. The videos for docs/benchmarks.md are
+The clip is encoded without audio, by x264 with ``veryfast`` and CRF 18. The videos for the figures below are
 ``demo.mp4`` and ``test.mp4`` of MMAction2, ``00018.mp4`` of Synchformer, and ``v_GGSY1Qvo990.mp4`` of video_features.
+
+Their files have 0.33 to 1.4 MB. On an AMD EPYC and with ``--rgb.fps 30 --rgb.short-side-px 256``:
+
+    per clip                                        JPEG, full-size flow    compact
+    rgb, MB                                         4.4 to 5.8              0.34 to 1.1
+    flow, MB                                        2.5 to 4.7              1.0 to 2.0
+    CPU seconds to preprocess                       1.2 to 1.5              1.2 to 1.9
+    CPU ms to decode 16 frames, every second one    5 to 6                  10 to 13
+
+``logmel`` adds 0.08 MB.
 """
 
 import argparse

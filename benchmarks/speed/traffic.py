@@ -5,6 +5,9 @@
 Every operation reads its inputs and writes its results once. PyTorch's local BatchNorm reads them twice in training, as
 its kernels do. Caches are ignored, because the tensors that matter have 100 MB or more. The count says nothing about
 the time of launches, of collectives, or of waiting for the GPU.
+
+For 8 clips, the traffic equals that of a plain loop. A measurement of losses moves 29 GB, and the transfer of a batch
+0.27 GB.
 """
 
 import argparse
