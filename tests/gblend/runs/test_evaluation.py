@@ -201,8 +201,12 @@ def test_unknown_setting_is_named(equal, tmp_path):
         load_trained(str(run))
 
 
+def notes_on_data(opened):
+    return tuple(note for note in opened.notes if "overconfident" not in note)
+
+
 def notes_on_classes(opened):
-    return tuple(note for note in opened.notes if "--stand-in" not in note)
+    return tuple(note for note in notes_on_data(opened) if "--stand-in" not in note)
 
 
 def test_labels_of_another_dataset_are_matched_by_the_names_of_their_classes(equal, data, tmp_path):
@@ -234,7 +238,7 @@ def test_clips_that_all_lack_audio_are_scored_by_the_heads_that_prediction(data,
     silent = [noisy_clip(f"s{i}", i, audio=False, labels={"action": i % 3}) for i in range(6)]
     mute = write_dataset(tmp_path / "mute", {"test": silent}, spec=SPEC)
     trained, opened = open_evaluation(run, mute, "test", ONE)
-    assert opened.notes == (
+    assert notes_on_data(opened) == (
         "Every clip of test lacks audio (logmel); each head is scored on those that it can predict.",
     )
     evaluation = evaluate(trained, opened)
