@@ -72,6 +72,13 @@ def test_so_does_its_score_on_files(capsys):
     assert BLIND in printed_by("evaluate --run finished --data videos/test --out files.json", capsys)
 
 
+@pytest.mark.release
+def test_so_does_its_score_on_events(capsys):
+    Path("events.csv").write_text("file,start,end,label\nup/upf.mkv,0,0.4,up\n")
+    command = "evaluate --run finished --events --annotations events.csv --videos videos/test --stride-s 0.2"
+    assert BLIND in printed_by(f"{command} --out events.json", capsys)
+
+
 def test_a_stopped_run_ends_as_the_uninterrupted_one(capsys):
     printed = printed_by(f"{TRAIN} stopped --in-process", capsys)
     assert "was stopped and goes on" in printed
