@@ -7,7 +7,7 @@ termination.py       SIGTERM
 collector.py         the garbage collector of gblend's own processes
 fork_server.py       the process from which workers are forked; fork_server_setup.py runs in it
 import_path.py       where child processes find gblend and the user's modules
-global_state.py      temporary changes of variables, log levels and threads
+global_state.py      temporary changes of variables, log levels, threads and garbage collection
 system.py            what depends on the operating system: locks, processes, cores and memory
 machine_limits.py    what this process may use of them, and what a cluster can add
 reservation.py       what the entrypoint of a submitted job holds

@@ -1,5 +1,6 @@
 """Change a setting of the whole process for a while. The library leaves the process of its user as it found it."""
 
+import gc
 import logging
 import os
 from collections.abc import Iterator, Mapping
@@ -37,6 +38,18 @@ def log_levels(levels: Mapping[str, int]) -> Iterator[None]:
     finally:
         for name, level in before.items():
             logging.getLogger(name).setLevel(level)
+
+
+@contextmanager
+def without_garbage_collection() -> Iterator[None]:
+    """Keep all threads from starting a collection of reference cycles during a ``with`` block."""
+    was_enabled = gc.isenabled()
+    gc.disable()
+    try:
+        yield
+    finally:
+        if was_enabled:
+            gc.enable()
 
 
 @contextmanager

@@ -18,7 +18,7 @@ from typing import Any
 
 from gblend.errors import ClusterError
 from gblend.process.collector import THRESHOLDS
-from gblend.process.global_state import environment_variables, log_levels
+from gblend.process.global_state import environment_variables, log_levels, without_garbage_collection
 from gblend.process.import_path import PACKAGE, has_other_gblend, import_path
 from gblend.process.invocation import current_invocation
 from gblend.process.logs import PROGRESS
@@ -118,7 +118,10 @@ def connect(*, num_cpus: int | None = None, uses_ray_data: bool = False) -> Iter
             with environment_variables(KEEP_DIRECTORY):
                 yield
         finally:
-            with keep_sigterm_handler():  # Ray resets it in the operating system, which `signal.getsignal` hides.
+            with (
+                keep_sigterm_handler(),  # Ray resets it in the operating system, which `signal.getsignal` hides.
+                without_garbage_collection(),  # Ray exits if another thread frees an ``ObjectRef`` at this time.
+            ):
                 ray.shutdown()
             if scratch is not None:
                 scratch.remove()

@@ -155,6 +155,32 @@ def test_a_private_cluster_sends_no_request_and_its_workers_have_the_home_of_the
         assert select.select([proxy], [], [], 0)[0] == []
 
 
+GARBAGE_IN_A_THREAD = """
+import gc, threading, time, ray
+from gblend.workers.session import connect
+
+def make_garbage():
+    while references:
+        cycle = [references.pop()]
+        cycle.append(cycle)
+        time.sleep(1e-5)
+
+with connect():
+    value = ray.put(0)
+    references = [ray.ObjectRef(value.binary()) for _ in range(100_000)]
+    gc.set_threshold(1)
+    threading.Thread(target=make_garbage, daemon=True).start()
+print(gc.isenabled())
+"""
+
+
+@pytest.mark.slow
+def test_a_thread_that_collects_references_while_ray_shuts_down_does_not_end_the_job(tmp_path):
+    environment = {name: value for name, value in os.environ.items() if name != "RAY_ADDRESS"}
+    command = [sys.executable, "-c", GARBAGE_IN_A_THREAD]
+    assert subprocess.check_output(command, cwd=tmp_path, env=environment, text=True).strip() == "True"
+
+
 def test_the_handler_of_sigterm_outlasts_the_connection(init, monkeypatch):
     monkeypatch.setattr(ray, "shutdown", lambda: signal.signal(signal.SIGTERM, signal.SIG_DFL))
     with stop_on_sigterm():
