@@ -18,7 +18,7 @@ from pathlib import Path
 
 from tests.support.paths import ROOT
 
-PREVIOUS_RELEASE = "62b0e23"
+PREVIOUS_RELEASE = "b6e949a"
 
 PACKAGES = ("gblend", "jobs", "pipelines", "schemas")
 

@@ -33,6 +33,7 @@ FORMATS = {
     "a61dabe": 10,
     "c2196c6": 10,
     "62b0e23": 10,
+    "b6e949a": 10,
 }
 OLDEST, *BETWEEN, NEWEST = FORMATS
 CHANGED_DEFAULTS = json.loads((ROOT / "tests/changed_defaults.json").read_text())
