@@ -5,6 +5,8 @@ driver's node (`gblend.workers.group_relay`).
 
 After a failure, the driver starts a new group (`gblend.workers.restarts`). Ray Train could restart it, but it counts
 the failures of all tasks together, whatever their progress, and Ray 2.60 gives up if a worker is lost at the start.
+
+If only the driver is killed, Ray's controller of the group stays on the head node (200 MB) until the cluster ends.
 """
 
 import pickle
