@@ -201,18 +201,34 @@ def _main(given: list[str], *, is_process: bool) -> int:
         echo_stderr(f"{name}: loading PyTorch", with_time=True)
     # So that settings can name your own modules in the current folder, as with `python -m gblend`.
     sys.path.append(os.getcwd())
-    job = getattr(importlib.import_module(f"gblend.jobs.{name}"), name)
-    recipes = None
-    if callable(job) and "config" in inspect.signature(job).parameters:
-        from gblend.recipes import RECIPES  # Not at the top, so that `gblend --help` responds at once.
-
-        recipes = RECIPES
+    job, recipes = _import_job(name)
     if is_process and HELP & _flags(rest):
         if name in COMMON_FLAGS and HELP_ALL not in rest:
             print(short_help(name, summary=str(job.__doc__).partition("\n")[0], recipes=recipes or ()))
             return 0
         rest = [*(word for word in rest if word not in {*HELP, HELP_ALL, "--"}), HELP_ALL]
     return run(job, rest, prog=f"gblend {name}", recipes=recipes)
+
+
+def _import_job(name: str) -> tuple[Job, Recipes | None]:
+    """Return a job, and the recipes if its first argument names one."""
+    job = getattr(importlib.import_module(f"gblend.jobs.{name}"), name)
+    if not (callable(job) and "config" in inspect.signature(job).parameters):
+        return job, None
+    from gblend.recipes import RECIPES  # Not at the top, so that `gblend --help` responds at once.
+
+    return job, RECIPES
+
+
+def call_job(name: str, arguments: Sequence[str]) -> None:
+    """Run ``gblend NAME ARGUMENTS`` as a step of the running job, whose output flags apply. Errors are raised."""
+    job, recipes = _import_job(name)
+    words = list(arguments)
+    prog = f"gblend {name}"
+    if recipes is not None:
+        assert callable(job)
+        job, words, prog = _with_recipe(job, words, prog, recipes)
+    _call(job, words, prog)
 
 
 def _flags(arguments: Sequence[str]) -> set[str]:

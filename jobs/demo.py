@@ -3,23 +3,24 @@ r"""Run every step on videos that need no download: make a manifest and a datase
 gblend demo --out demo-out             # on recordings of Atari games
 gblend demo --ray --out demo-out       # as jobs on a Ray cluster
 gblend demo --keypad --out demo-out    # as such jobs, on generated videos on which joint training hurts
+
+ray job submit -- gblend demo --keypad --out s3://bucket/check --gpus 8    # the same jobs check your cluster
 """
 
-import logging
 import os
 import shlex
 import sys
-import time
-from collections.abc import Iterator, Mapping, Sequence
-from contextlib import ExitStack, contextmanager
+from collections.abc import Mapping, Sequence
+from contextlib import ExitStack
 from dataclasses import asdict
 from pathlib import Path
 
 from gblend.config import ComputeConfig
 from gblend.demo.atari import GAMES, ClipPlan, generate, plan_clips
-from gblend.demo.ray_jobs import SUBMIT, WORKERS, arguments, submission_text
+from gblend.demo.ray_jobs import SUBMIT, WORKERS, arguments, command_text
 from gblend.jobs.cli import main, prints_log, refuse_unused
 from gblend.jobs.compare import compare
+from gblend.jobs.demo_steps import generate_keypad, stage
 from gblend.jobs.manifest import manifest
 from gblend.jobs.preprocess import preprocess
 from gblend.jobs.shell import gblend_here
@@ -31,7 +32,6 @@ from gblend.process.progress import progress
 from gblend.recipes import demo as recipe
 from gblend.schemas.features import FlowSpec, RgbSpec
 from gblend.schemas.run import REPORT_FILE
-from gblend.storage.documents import write_json
 from gblend.storage.outputs import claim_output
 
 CLIPS_PER_CLASS = {"train": 32, "val": 6, "test": 24}
@@ -59,34 +59,44 @@ def demo(
     workers: int | None = None,
     ray: bool = False,
     keypad: bool = False,
+    gpus: int | None = None,
 ) -> Result:
     """Make an audio-visual dataset from Atari games, compare methods on it and write a report.
 
     If you run it again, it keeps what is finished.
 
     Args:
-        out: Directory for the clips, the dataset, the runs and the report.
+        out: Directory for the clips, the dataset, the runs and the report. For the check of a cluster, a directory
+            that all nodes share, or a URL.
         seeds: Training seeds of every method.
         seed: Seed of the clips.
-        workers: Number of training processes of each run. Default: one, with several runs at the same time.
+        workers: Number of training processes of each run. Default: one, with several runs at the same time. With
+            --keypad, like --gpus, but on CPUs; the results go to OUT/keypad-workers-N.
         ray: Instead, start a Ray cluster on this machine and submit four jobs to it: preprocess, tune, train on two
             workers, and predict. The results go to OUT/ray.
         keypad: Instead, generate videos of digits on which adding audio hurts, start such a cluster, and submit four
             jobs to it: preprocess, compare on two workers, tune, and predict. The results go to OUT/ray-keypad,
             or to OUT/ray-keypad-2 if that has the demo of an earlier release.
+        gpus: With --keypad, check the cluster on which this job runs: run the four jobs there, train each model on
+            this many GPUs, and fail unless all have learned. The results go to OUT/keypad-gpus-N.
     """
     if keypad:
-        refuse_unused(demo, "with --keypad", seeds=seeds, workers=workers)
-        return keypad_on_ray(Path(out), seed=seed)
+        refuse_unused(demo, "with --keypad", seeds=seeds)
+        if gpus is None and workers is None:
+            return keypad_on_ray(Path(out), seed=seed)
+        from gblend.jobs.demo_check import check_cluster  # Not at the top, so that `--help` does not wait for PyTorch.
+
+        return check_cluster(out, gpus=gpus, workers=workers, seed=seed)
     if ray:
-        refuse_unused(demo, "with --ray", seeds=seeds, workers=workers)
+        refuse_unused(demo, "with --ray", seeds=seeds, workers=workers, gpus=gpus)
         return atari_on_ray(Path(out, "ray").resolve(), seed=seed)
+    refuse_unused(demo, "without --keypad", gpus=gpus)
     root = Path(out).resolve()
     plans = plan_clips(GAMES, clips_per_class=CLIPS_PER_CLASS, seed=seed)
     echo(f"four steps, with two seeds 6 to 15 minutes on two cores: {', '.join(STEPS)}; the last takes most of it")
     with claim_output(str(root)):
         clips = record_clips(plans, root, steps=len(STEPS))
-        with stage(3, "decoding, optical flow, log-mel, Arrow shards"):
+        with stage(3, "decoding, optical flow, log-mel, Arrow shards", steps=len(STEPS)):
             preprocess(
                 manifest=clips,
                 videos=str(root / "videos"),
@@ -96,7 +106,7 @@ def demo(
                 rgb=RGB,
                 flow=FLOW,
             )
-        with stage(4, "training and comparing"), muted(EPOCHS):
+        with stage(4, "training and comparing", steps=len(STEPS)), muted(EPOCHS):
             report = compare(
                 config=recipe(),
                 data=f"{out}/data",
@@ -115,8 +125,7 @@ def demo(
 def keypad_on_ray(out: Path, *, seed: int) -> Result:
     """Generate the keypad videos, and submit the jobs that show joint training hurt, and its remedy."""
     # Not at the top, because they import OpenCV and PyTorch, which `--help` must not wait for.
-    from gblend.api.manifest import Manifest
-    from gblend.demo import keypad, keypad_jobs
+    from gblend.demo import keypad_jobs
     from gblend.results.text_format import wrapped
 
     root = (out / "ray-keypad").resolve()
@@ -125,15 +134,9 @@ def keypad_on_ray(out: Path, *, seed: int) -> Result:
         root = (out / "ray-keypad-2").resolve()
     steps = 2 + len(keypad_jobs.JOBS)
     with claim_output(str(root)):
-        title = f"generating {sum(keypad.CLIPS.values()):,} videos: a digit in the frames, and its tone in noisy audio"
-        with stage(1, title, steps=steps):
-            keypad.write_videos(root / "videos", seed=seed, replaces=False)
-            with muted("gblend.api.manifest", below=logging.WARNING):
-                Manifest.from_dataset("folder", videos=root / "videos", out=root / "clips.parquet")
-            write_json(str(root / keypad_jobs.SETTINGS_FILE), keypad_jobs.SETTINGS)
-            echo(f"$ OUT={shlex.quote(str(root))}")
+        generate_keypad(str(root), seed=seed, steps=steps)
         submit_jobs(keypad_jobs.JOBS, root, steps=steps, is_brief=True)
-        summary = keypad_jobs.read_summary(root)
+        summary = keypad_jobs.read_summary(str(root))
     paths = {name: f"{root}/{name}" for name in ("comparison", "search")}
     paths["predictions"] = f"{root}/predictions.parquet"
     echo(f"\n{wrapped(str(summary), terminal_columns())}\n")
@@ -179,7 +182,7 @@ def submit_jobs(jobs: Mapping[str, str], root: Path, *, steps: int, is_brief: bo
         for number, (title, command) in enumerate(jobs.items(), start=first + 1):
             words = arguments(command, root)
             with stage(number, title, steps=steps):
-                echo(submission_text(command) if is_brief else f"$ {shlex.join([*SUBMIT, *words])}")
+                echo(command_text(command, prefix=SUBMIT) if is_brief else f"$ {shlex.join([*SUBMIT, *words])}")
                 head.submit(words)
 
 
@@ -215,15 +218,6 @@ def next_steps(out: str, *, seeds: Sequence[int], command: str) -> list[str]:
         f"look at the clips:  {shlex.join(look)}",
         'your own videos:    README.md, "Your own videos"',
     ]
-
-
-@contextmanager
-def stage(number: int, title: str, *, steps: int = len(STEPS)) -> Iterator[None]:
-    """Print the title of a step, and how long it took."""
-    echo(f"== {number}/{steps} {title}")
-    started_s = time.monotonic()
-    yield
-    echo(f"   {time.monotonic() - started_s:.0f} s")
 
 
 if __name__ == "__main__":

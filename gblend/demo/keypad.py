@@ -6,6 +6,8 @@ that of a random key, so it leaves two candidates. Its noise differs in every vi
 
 import io
 from collections.abc import Iterator
+from concurrent.futures import ThreadPoolExecutor
+from itertools import islice
 from pathlib import Path
 
 import av
@@ -13,7 +15,7 @@ import cv2
 import numpy as np
 
 from gblend.errors import InputError
-from gblend.storage.files import write_bytes
+from gblend.storage.files import Store
 
 CLIPS = {"train": 500, "val": 200, "test": 300}
 SIDE_PX = 64
@@ -21,6 +23,9 @@ FRAMES = 5
 FRAME_RATE_HZ = 10
 SAMPLE_RATE_HZ = 16_000
 TIME_S = np.arange(FRAMES * SAMPLE_RATE_HZ // FRAME_RATE_HZ) / SAMPLE_RATE_HZ
+
+REQUESTS_IN_FLIGHT = 16
+"""Videos that are read or written at a time. One by one, they would take minutes in a bucket."""
 
 
 def make_frames(digit: int, rng: np.random.Generator) -> Iterator[np.ndarray]:
@@ -74,17 +79,21 @@ def make_videos(seed: int) -> Iterator[tuple[str, bytes]]:
             yield f"{split}/{digit}/{split}{number}.mov", make_video(digit, rng)
 
 
-def write_videos(folder: Path, *, seed: int, replaces: bool) -> None:
-    """Write the videos of a draw. Files with the right content stay untouched, so that their dataset stays valid.
+def write_videos(folder: Path | str, *, seed: int, replaces: bool) -> None:
+    """Write the videos of a draw to a path or URL.
 
-    A file with other content is replaced if ``replaces`` is true, and is otherwise an error.
+    Files with the right content stay untouched, so that their dataset stays valid. A file with other content is
+    replaced if ``replaces`` is true, and is otherwise an error.
     """
-    for name, content in make_videos(seed):
-        path = folder / name
-        if path.exists() and path.read_bytes() == content:
-            continue
-        if path.exists() and not replaces:
-            raise InputError(
-                f"{path} is not a video of --seed {seed}; use the seed that generated it, or another --out"
-            )
-        write_bytes(str(path), content)
+    store = Store(str(folder))
+    videos = make_videos(seed)
+    with ThreadPoolExecutor(REQUESTS_IN_FLIGHT) as pool:
+        while batch := dict(islice(videos, REQUESTS_IN_FLIGHT)):
+            stored = dict(zip(batch, pool.map(store.read, batch), strict=True))
+            changed = {name: content for name, content in batch.items() if stored[name] != content}
+            if not replaces and (other := next((name for name in changed if stored[name] is not None), None)):
+                raise InputError(
+                    f"{folder}/{other} is not a video of --seed {seed}; use the seed that generated it, or another "
+                    "--out"
+                )
+            list(pool.map(store.put, changed, changed.values()))

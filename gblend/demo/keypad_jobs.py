@@ -8,7 +8,8 @@ from gblend.demo.ray_jobs import WORKERS
 from gblend.errors import JobError
 from gblend.methods import label_of_row
 from gblend.results.text_format import aligned, decimal
-from gblend.runs.finished_runs import read_runs
+from gblend.runs.finished_runs import FinishedRun, read_runs
+from gblend.search.choice import has_run, read_trial_run
 from gblend.search.final_comparison import UNSEARCHED, WINNER
 from gblend.search.point_text import with_point
 from gblend.search.race import RECIPE_TRIAL
@@ -30,24 +31,32 @@ SETTINGS = json.loads(Path(__file__).with_name("keypad_settings.json").read_text
 SCHEDULE = "--blend.first-epochs 2 --blend.next-epochs 2 --blend.probe-end last"
 """These are not among the `SETTINGS`, because `compare` would warn that none of its methods uses them."""
 
-JOBS = {
-    "preprocess on Ray Data: decode the frames, and compute optical flow and log-mel spectrograms": (
-        'gblend preprocess --manifest "$OUT/clips.parquet" --videos "$OUT/videos" --out "$OUT/data" '
-        "--rgb.fps 10 --rgb.short-side-px 25 --flow.preset fast --flow.codec raw"
-    ),
-    "compare on Ray Train: does a model of the frames (rgb) get worse if it also reads the audio?": (
-        f'gblend compare "$OUT/{SETTINGS_FILE}" --data "$OUT/data" --out "$OUT/comparison" '
-        f"--methods uni:rgb naive equal --seeds {SEED} --workers {WORKERS}"
-    ),
-    "tune on Ray Tune: train Gradient-Blending, which estimates a loss weight for each head, and two variants": (
-        f'gblend tune "$OUT/{SETTINGS_FILE}" --data "$OUT/data" --out "$OUT/search" '
-        f"--space schedules --num-samples 3 --no-retrain {SCHEDULE}"
-    ),
-    "predict on Ray Data: classify the test videos with the model of the search's winner": (
-        'gblend predict --run "$OUT/search" "$OUT/videos/test" --out "$OUT/predictions.parquet" --clips 1'
-    ),
-}
-"""Commands by their titles."""
+
+def job_commands(*, compare: str, tune: str = "", predict: str = "") -> dict[str, str]:
+    """Return the commands by their titles. Each argument has the flags that say where its job computes."""
+    commands = {
+        "preprocess on Ray Data: decode the frames, and compute optical flow and log-mel spectrograms": (
+            'gblend preprocess --manifest "$OUT/clips.parquet" --videos "$OUT/videos" --out "$OUT/data" '
+            "--rgb.fps 10 --rgb.short-side-px 25 --flow.preset fast --flow.codec raw"
+        ),
+        "compare on Ray Train: does a model of the frames (rgb) get worse if it also reads the audio?": (
+            f'gblend compare "$OUT/{SETTINGS_FILE}" --data "$OUT/data" --out "$OUT/comparison" '
+            f"--methods uni:rgb naive equal --seeds {SEED} {compare}"
+        ),
+        "tune on Ray Tune: train Gradient-Blending, which estimates a loss weight for each head, and two variants": (
+            f'gblend tune "$OUT/{SETTINGS_FILE}" --data "$OUT/data" --out "$OUT/search" '
+            f"--space schedules --num-samples 3 --no-retrain {SCHEDULE} {tune}"
+        ),
+        "predict on Ray Data: classify the test videos with the model of the search's winner": (
+            f'gblend predict --run "$OUT/search" "$OUT/videos/test" --out "$OUT/predictions.parquet" '
+            f"--clips 1 {predict}"
+        ),
+    }
+    return {title: command.rstrip() for title, command in commands.items()}
+
+
+JOBS = job_commands(compare=f"--workers {WORKERS}")
+"""The jobs that the demo submits to its own cluster."""
 
 
 @dataclass(frozen=True, kw_only=True, slots=True)
@@ -83,9 +92,10 @@ class Summary:
     """With the settings in which it differs from the recipe."""
 
     def __str__(self) -> str:
-        return "\n".join([self._table(), "", self._differences(), self._winner(), CAVEAT])
+        return "\n".join([self.table(), "", self._differences(), self._winner(), CAVEAT])
 
-    def _table(self) -> str:
+    def table(self) -> str:
+        """Return the test accuracy of each model."""
         rows = {
             "frames alone": self.accuracies.frames,
             f"frames and audio, {label_of_row('naive')}": self.accuracies.naive,
@@ -124,11 +134,22 @@ def is_of_earlier_demo(out: Path) -> bool:
     return path.exists() and not read_json(str(path)).get("model", {}).get("encoders")
 
 
-def read_summary(out: Path) -> Summary:
-    """Read the scores that `JOBS` have stored in a directory, and none of the seeds that a user has added there."""
-    results = [run.result for run in read_runs(str(out / "comparison")) if run.result.seed == SEED]
+def read_trained_runs(out: str) -> list[FinishedRun]:
+    """Read the runs of the comparison, and those of the finished trials."""
+    trials = [trial for trial in load_trials(f"{out}/search") if trial.state == "finished" and has_run(trial)]
+    return [*_read_baselines(out), *(read_trial_run(trial, row=f"trial {trial.number}") for trial in trials)]
+
+
+def _read_baselines(out: str) -> list[FinishedRun]:
+    """Leave out the seeds that a user has added to the comparison."""
+    return [run for run in read_runs(f"{out}/comparison") if run.result.seed == SEED]
+
+
+def read_summary(out: str) -> Summary:
+    """Read the scores that the jobs have stored in a directory."""
+    results = [run.result for run in _read_baselines(out)]
     baselines = {result.method: score.value for result in results if (score := result.primary_score("test"))}
-    found = read_search(str(out / "search"))
+    found = read_search(f"{out}/search")
     return Summary(
         accuracies=Accuracies(
             frames=baselines["uni:rgb"],
@@ -146,7 +167,7 @@ def read_search(search: str) -> SearchScores:
     """Read the test scores of the trials' own models, also if a race has followed."""
     selection = read_selection(search, load_trials(search))
     if selection is None or selection.baseline is None:
-        raise JobError(f"trial {RECIPE_TRIAL} has failed ({search}/job.log has why); run the demo again to retry it")
+        raise JobError(f"trial {RECIPE_TRIAL} has failed (the log of `tune` has why); run the demo again to retry it")
     if (models := compare_models(search, selection)) is None:
         raise JobError(f"{search} has a winner that the demo has not scored; delete it, and run the demo again")
     table = models.tables[0]

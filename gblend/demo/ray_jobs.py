@@ -5,6 +5,7 @@ A demo has them by their titles, each as a line of the shell in which ``$OUT`` s
 
 import re
 import shlex
+from collections.abc import Sequence
 from pathlib import Path
 
 WORKERS = 2
@@ -19,8 +20,8 @@ COLUMNS = 118
 """Width after which a command continues on another line."""
 
 
-def arguments(command: str, out: Path) -> list[str]:
-    """Return the words of a command for an absolute directory.
+def arguments(command: str, out: Path | str) -> list[str]:
+    """Return the words of a command for an absolute directory or a URL.
 
     >>> arguments('gblend inspect "$OUT/data"', Path("/my demo"))
     ['gblend', 'inspect', '/my demo/data']
@@ -28,9 +29,9 @@ def arguments(command: str, out: Path) -> list[str]:
     return [word.replace("$OUT", str(out)) for word in shlex.split(command)]
 
 
-def submission_text(command: str) -> str:
-    """Return the line that submits a command, broken before flags so that it can be pasted into a shell."""
-    lines = [f"$ {shlex.join(SUBMIT)}"]
+def command_text(command: str, *, prefix: Sequence[str] = ()) -> str:
+    """Return the line of a command, broken before flags so that it can be pasted into a shell."""
+    lines = [" ".join(["$", *prefix])]
     for part in re.split(" (?=--)", command):
         if len(f"{lines[-1]} {part}") > COLUMNS:
             lines[-1] += " \\"

@@ -80,8 +80,7 @@ def test_what_it_says_to_run_next_can_be_copied_from_a_folder_with_a_space_in_it
     assert shlex.split(inspect.split(":", 1)[1])[2] == "my demo/data"
 
 
-@pytest.mark.parametrize("demo", ["--ray", "--keypad"])
-@pytest.mark.parametrize("flag", ["--seeds", "--workers"])
+@pytest.mark.parametrize(("demo", "flag"), [("--ray", "--seeds"), ("--ray", "--workers"), ("--keypad", "--seeds")])
 def test_flags_of_the_comparison_are_refused_on_ray(demo, flag, tmp_path, capsys):
     assert main(["demo", demo, "--out", str(tmp_path), flag, "3"]) == 1
     assert f"{flag} changes nothing with {demo}" in capsys.readouterr().err
