@@ -11,8 +11,8 @@ from gblend.api.search_request import PreparedSearch
 from gblend.api.search_result import SearchResult
 from gblend.api.search_schedules import schedule_of, write_schedules
 from gblend.config import TrainConfig
+from gblend.config.rules import RULES
 from gblend.config.settings import setting_of
-from gblend.config.versions import RULES_OF_VERSION_8, RULES_OF_VERSION_9
 from gblend.errors import JobError
 from gblend.process.logs import SUMMARY
 from gblend.process.progress import progress
@@ -71,7 +71,7 @@ class Conclusion:
         schedule = schedule_of(self.prepared, selection.winner)
         # New work must not have these faults because the search of an earlier release had them.
         today = TrainConfig(name="")
-        corrected = {name: setting_of(today, name) for name in (*RULES_OF_VERSION_8, *RULES_OF_VERSION_9)}
+        corrected = {name: setting_of(today, name) for name, rule in RULES.items() if rule.corrects_fault}
         plain = self.prepared.plain.with_settings(corrected)
         return SearchResult(
             search,

@@ -13,9 +13,10 @@ from dataclasses import dataclass, field, fields
 from typing import Any, Literal, LiteralString, get_args
 
 from gblend.config.roles import Role, names_with, roles
+from gblend.config.rules import require_rule_values
 from gblend.errors import InputError
 from gblend.schemas import MODALITIES
-from gblend.schemas.checks import require, require_choices, require_one_of
+from gblend.schemas.checks import require, require_choices
 from gblend.schemas.features import STORED_MODALITIES
 from gblend.storage.urls import check_url, hide_signature
 
@@ -244,18 +245,18 @@ class ModelConfig:
     With fitted heads, pre-trained encoders keep their BatchNorm statistics; see also ``keep_epoch_0``.
     """
     # tyro makes no flag of this type.
-    fitted_features: LiteralString = field(default="eval", metadata=roles(Role.RULE | Role.SHARED | Role.NOT_INHERITED))
+    fitted_features: LiteralString = field(default="eval", metadata=roles(Role.SHARED | Role.NOT_INHERITED))
     """``eval``: fitted heads train on the features of eval mode, on which they were fitted, and read the mean features
     for a missing modality. ``train`` is for work that began before 0.8.0."""
-    block_order: LiteralString = field(default="forward", metadata=roles(Role.RULE | Role.SHARED | Role.NOT_INHERITED))
+    block_order: LiteralString = field(default="forward", metadata=roles(Role.SHARED | Role.NOT_INHERITED))
     """``forward``: the last blocks of an encoder are the last in its forward pass.
     ``registered``, the order of its modules, is for work that began before 0.8.0."""
     fused_dropout_position: LiteralString = field(
-        default="after-projection", metadata=roles(Role.RULE | Role.SHARED | Role.NOT_INHERITED)
+        default="after-projection", metadata=roles(Role.SHARED | Role.NOT_INHERITED)
     )
     """``before-projection`` is for work that began before 0.10.0."""
     flow_first_layer: LiteralString = field(
-        default="trained-if-equal", metadata=roles(Role.RULE | Role.SHARED | Role.NOT_INHERITED)
+        default="trained-if-equal", metadata=roles(Role.SHARED | Role.NOT_INHERITED)
     )
     """``trained-if-equal``: ``last-blocks`` and ``norms`` also train the first layer of the encoder of flow, if it is
     loaded with equal kernels for both components. ``frozen`` is for work that began with 0.12.0 or earlier."""
@@ -297,12 +298,7 @@ class ModelConfig:
         is_dropout = len(self.tensor_dropout) == 2 and all(0.0 <= rate < 1.0 for rate in self.tensor_dropout)
         require(is_dropout, "model.tensor_dropout", "two numbers in [0, 1)", list(self.tensor_dropout))
         require_choices(self, "model.")
-        require_one_of("model.fitted_features", self.fitted_features, ("eval", "train"))
-        require_one_of("model.block_order", self.block_order, ("forward", "registered"))
-        require_one_of(
-            "model.fused_dropout_position", self.fused_dropout_position, ("after-projection", "before-projection")
-        )
-        require_one_of("model.flow_first_layer", self.flow_first_layer, ("trained-if-equal", "frozen"))
+        require_rule_values(self, "model.")
         is_fusion = isinstance(self.fusion, str) and (self.fusion in get_args(Fusion) or ":" in self.fusion)
         require(
             is_fusion, "model.fusion", f"one of {', '.join(get_args(Fusion))}, or module:callable", repr(self.fusion)

@@ -1,7 +1,7 @@
-"""Roles of settings: each field declares its roles, and all lists of setting names are derived from them.
+"""Roles of settings: each field declares its roles, and lists of setting names are derived from them.
 
 A setting without a role identifies a run, may differ between the methods of a comparison, and stays the same throughout
-a run. Every new setting needs `Role.LATER`, and a default with which runs train as before.
+a run. A new setting needs `Role.LATER` and a default with which runs train as before, or a row in ``rules.py``.
 """
 
 from dataclasses import fields, is_dataclass
@@ -44,8 +44,6 @@ class Role(Flag):
     """The setting names initial weights, which a run identifies by their contents."""
     NOT_INHERITED = auto()
     """The setting is not inherited from a source run, for another reason."""
-    RULE = auto()
-    """The setting controls an automatic rule. Work from before the setting keeps the value of its version."""
 
 
 def roles(declared: Role) -> dict[type, Role]:

@@ -22,9 +22,9 @@ from typing import Any
 
 from gblend.config.dotted_names import Settings, checked_name, setting_names, with_settings
 from gblend.config.roles import Role, names_with
+from gblend.config.rules import RULES, idle_rules
 from gblend.config.train_config import Auto, TrainConfig
 from gblend.errors import InputError
-from gblend.schemas.features import STORED_MODALITIES
 from gblend.storage.urls import hide_signature
 
 
@@ -68,66 +68,6 @@ def with_defaults(settings: Settings, defaults: Settings | None = None) -> dict[
 
 LATER_SETTINGS = names_with(TrainConfig, Role.LATER, whole_sections=True)
 """Settings that were added after names of directories had been made from hashes of all settings."""
-
-RULES = names_with(TrainConfig, Role.RULE)
-
-PASS_WINDOWS = "pass_windows"
-SEGMENT_FLOW = "input.segment_flow"
-FLOW_FIRST_LAYER = "model.flow_first_layer"
-STACK_SUM = "stack_sum"
-
-RULES_WITHOUT_FLAG = (
-    "default_windows",
-    PASS_WINDOWS,
-    SEGMENT_FLOW,
-    "model.fitted_features",
-    "model.block_order",
-    "model.fused_dropout_position",
-    FLOW_FIRST_LAYER,
-    STACK_SUM,
-)
-"""Only work of earlier releases has other values than their defaults."""
-
-
-def repeats_windows(settings: Settings) -> bool:
-    """Whether the passes of an epoch all show the same window of a clip, given complete, nested settings.
-
-    Only work of earlier releases does that. With balanced sampling or a transform, it too draws windows for each step.
-
-    >>> former = TrainConfig(name="doc", min_epoch_steps=8, pass_windows="repeated").to_json()
-    >>> repeats_windows(former), repeats_windows(former | {"sampling": "balanced"})
-    (True, False)
-    """
-    draws_by_step = settings["sampling"] == "balanced" or any(settings["input"]["transforms"].values())
-    return settings[PASS_WINDOWS] == "repeated" and settings["min_epoch_steps"] > 0 and not draws_by_step
-
-
-def idle_rules(settings: Settings) -> set[str]:
-    """Return the `RULES` that cannot change a run with these complete, nested settings.
-
-    >>> sorted(set(RULES) - idle_rules(TrainConfig(name="doc", missing="zero").to_json()))
-    ['stack_sum', 'stand_in']
-    """
-    model = settings["model"]
-    idle = {"default_windows"}  # The windows that it has chosen are settings themselves.
-    if settings["missing"] != "zero" or settings["modality_dropout"] > 0:
-        idle.add("stand_in")
-    if model["head_init"] != "regression":
-        idle |= {"keep_epoch_0", "model.fitted_features"}
-    if not any(model["encoders"][name] for name in (*STORED_MODALITIES, "other")):
-        idle.add("model.block_order")
-    if not (model["fused_layers"] and model["fused_projection"]):
-        idle.add("model.fused_dropout_position")
-    has_windows = not settings["modalities"] or any(name in STORED_MODALITIES for name in settings["modalities"])
-    if not (has_windows and repeats_windows({**settings, PASS_WINDOWS: "repeated"})):
-        idle.add(PASS_WINDOWS)
-    has_flow = not settings["modalities"] or "flow" in settings["modalities"]
-    if not (has_flow and settings["input"]["frame_sampling"] == "segments"):
-        idle.add(SEGMENT_FLOW)
-    is_loaded = model["encoders"]["flow"] or model["visual_weights"] or settings["init"]
-    if not (has_flow and is_loaded and model["encoders"]["trained"] in ("last-blocks", "norms")):
-        idle.add(FLOW_FIRST_LAYER)
-    return idle
 
 
 def settings_to_hash(config: TrainConfig) -> dict[str, Any]:

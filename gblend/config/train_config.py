@@ -20,6 +20,7 @@ from gblend.config.blend_config import BlendConfig
 from gblend.config.dotted_names import with_settings
 from gblend.config.model_config import ModelConfig
 from gblend.config.roles import Role, roles
+from gblend.config.rules import require_rule_values
 from gblend.config.transforms_config import TransformsConfig
 from gblend.errors import InputError
 from gblend.schemas.checks import require, require_choices, require_one_of
@@ -47,7 +48,7 @@ class InputConfig:
     """``segments`` divides the clip into ``frames`` equal segments, and takes one frame from each.
     Training takes a random frame, with its own crop if crops are ``resized``; measurements take the central frame."""
     # tyro makes no flag of this type.
-    segment_flow: LiteralString = field(default="at-frames", metadata=roles(Role.RULE | Role.NOT_INHERITED))
+    segment_flow: LiteralString = field(default="at-frames", metadata=roles(Role.NOT_INHERITED))
     """``at-frames``: a frame from a segment comes with the flow field that begins at it, or with the last field.
     ``own-segments`` is for work that began with 0.12.0 or earlier, which divides the fields into their own segments."""
     scale_px: int | None = None
@@ -96,7 +97,7 @@ class InputConfig:
             )
         require(0.0 <= self.mixup_alpha < math.inf, "input.mixup_alpha", "at least 0", self.mixup_alpha)
         require_choices(self, "input.")
-        require_one_of("input.segment_flow", self.segment_flow, ("at-frames", "own-segments"))
+        require_rule_values(self, "input.")
         if self.frame_sampling == "segments":
             require(self.frame_step == 1, "input.frame_step", "1 with frames from segments", self.frame_step)
             require(
@@ -253,16 +254,14 @@ class TrainConfig:
     min_epoch_steps: int = field(default=0, metadata=roles(Role.LATER))
     """An epoch repeats the training clips until it has at least this many steps, so that a small dataset trains long
     enough without being measured and saved after every few steps. With 0, an epoch is one pass."""
-    pass_windows: LiteralString = field(default="independent", metadata=roles(Role.RULE | Role.SHARED))
+    pass_windows: LiteralString = field(default="independent", metadata=roles(Role.SHARED))
     """``independent``: each pass of an epoch draws its own windows. ``repeated`` is for work that began before 0.12.0,
     whose passes all show the same window of a clip."""
     patience: int = 0
     """End a run after this number of epochs without a better score on val, and keep its best epoch.
     ``epochs`` is then the limit, and the learning rate falls as if the run reached it.
     0 trains all epochs and keeps the last one."""
-    keep_epoch_0: Literal["if-better", "never", "always"] = field(
-        default="if-better", metadata=roles(Role.RULE | Role.SHARED)
-    )
+    keep_epoch_0: Literal["if-better", "never", "always"] = field(default="if-better", metadata=roles(Role.SHARED))
     """With ``model.head_init regression``: whether a run ends with the fitted heads of epoch 0, without its training.
     ``if-better``: if they score higher on val than the epoch that the run would keep otherwise."""
     batch_size: int = 32
@@ -288,12 +287,10 @@ class TrainConfig:
     modality_dropout: float = field(default=0.0, metadata=roles(Role.SAMPLING))
     """Fraction of the training clips for which one random modality is hidden from the fused head.
     So it also learns to predict for clips that lack one. The heads of the modalities see all clips."""
-    stand_in: Literal["if-better", "never", "always"] = field(
-        default="if-better", metadata=roles(Role.RULE | Role.SHARED)
-    )
+    stand_in: Literal["if-better", "never", "always"] = field(default="if-better", metadata=roles(Role.SHARED))
     """With ``missing zero``: whether the unimodal heads replace the fused head for a clip without a modality that over
     90 % of the training clips have. ``if-better``: if they beat it on the holdout clips with that modality hidden."""
-    default_windows: LiteralString = field(default="encoders", metadata=roles(Role.RULE | Role.SHARED))
+    default_windows: LiteralString = field(default="encoders", metadata=roles(Role.SHARED))
     """``encoders``: the number of frames and the length of the audio suit the pre-trained encoders, unless you set
     them. ``recipe`` is for work that began before 0.8.0."""
     input: InputConfig = field(default_factory=InputConfig, metadata=roles(Role.CLIPS | Role.NETWORK))
@@ -313,7 +310,7 @@ class TrainConfig:
         default="fused", metadata=roles(Role.SHARED | Role.SOLVER)
     )
     """Predictor by which models with several heads are compared. The paper has ``fused``. All are scored."""
-    stack_sum: LiteralString = field(default="at-most-one", metadata=roles(Role.RULE | Role.SHARED))
+    stack_sum: LiteralString = field(default="at-most-one", metadata=roles(Role.SHARED))
     """``at-most-one``: the weights of ``stack`` have a common factor from 0.01 to 1, which damps overconfident heads.
     ``one`` is for work that began with 0.12.0 or earlier, whose weights sum to 1."""
     measure_by: Literal["auto", "accuracy", "balanced-accuracy", "f1"] = field(
@@ -335,9 +332,7 @@ class TrainConfig:
         require(0 <= self.modality_dropout < 1, "modality_dropout", "at least 0 and below 1", self.modality_dropout)
         require(not self.fold or 0 < self.fold.find("=") < len(self.fold) - 1, "fold", "COLUMN=VALUE", repr(self.fold))
         require_choices(self, "")
-        require_one_of("default_windows", self.default_windows, ("encoders", "recipe"))
-        require_one_of("pass_windows", self.pass_windows, ("independent", "repeated"))
-        require_one_of("stack_sum", self.stack_sum, ("at-most-one", "one"))
+        require_rule_values(self, "")
         if self.sampling == "balanced" and self.loss.class_weights == "balanced":
             raise InputError(
                 "sampling and loss.class_weights are both balanced, so rare classes would count far more than "

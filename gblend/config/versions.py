@@ -17,24 +17,15 @@
     10  the first layer of a pre-trained encoder of flow trains if its kernels are equal; a frame from a segment comes
         with the flow that begins at it; the weights of ``stack`` may have a sum below 1
 
-When a default changes what is trained, raise `VERSION` and add the former value to `former_defaults`.
+When a default changes what is trained, raise `VERSION` and add the former value to `former_defaults`. An automatic
+rule gets a row in `gblend.config.rules` instead.
 """
 
 from typing import Any
 
 from gblend.config.model_config import AUDIO_WIDTH, POOLING
-from gblend.config.settings import (
-    FLOW_FIRST_LAYER,
-    PASS_WINDOWS,
-    RULES,
-    RULES_WITHOUT_FLAG,
-    SEGMENT_FLOW,
-    STACK_SUM,
-    Settings,
-    flatten_settings,
-    nest_settings,
-    with_defaults,
-)
+from gblend.config.rules import RULES
+from gblend.config.settings import Settings, flatten_settings, nest_settings, with_defaults
 from gblend.errors import InputError
 from gblend.storage.urls import without_signatures
 
@@ -78,28 +69,6 @@ SMALL_MODEL_OF_VERSION_6 = {
 SAME_MODEL = ("features", "pretrained", "paper-r3d50", "ogm-resnet18")
 """Recipes that version 7 has not changed. Any other name may hide ``small-cpu``."""
 
-RULES_OF_VERSION_5 = {
-    "keep_epoch_0": "never",
-    "stand_in": "never",
-    "default_windows": "recipe",
-    "model.fitted_features": "train",
-    "model.block_order": "registered",
-}
-
-RULES_OF_VERSION_6 = {
-    "keep_epoch_0": "if-better",
-    "stand_in": "always",
-    "default_windows": "encoders",
-    "model.fitted_features": "eval",
-    "model.block_order": "forward",
-}
-
-RULES_OF_VERSION_7 = {"model.fused_dropout_position": "before-projection"}
-
-RULES_OF_VERSION_8 = {PASS_WINDOWS: "repeated"}
-
-RULES_OF_VERSION_9 = {FLOW_FIRST_LAYER: "frozen", SEGMENT_FLOW: "own-segments", STACK_SUM: "one"}
-
 
 def version_of(stored: Settings) -> int:
     """Return the version of complete stored settings. Versions 1 and 2 wrote no number, and differ in their keys.
@@ -136,16 +105,11 @@ def former_defaults(version: int, *, recipe: str, has_multi_label: bool) -> dict
 
 def former_rules(version: int) -> dict[str, Any]:
     """Return the part of `former_defaults` that controls automatic rules. Work of that version had no other values."""
-    rules: dict[str, Any] = {}
-    if version < 7:
-        rules |= RULES_OF_VERSION_6 if version == 6 else RULES_OF_VERSION_5
-    if version < 8:
-        rules |= RULES_OF_VERSION_7
-    if version < 9:
-        rules |= RULES_OF_VERSION_8
-    if version < 10:
-        rules |= RULES_OF_VERSION_9
-    return rules
+    return {
+        name: rule.former[min(last for last in rule.former if last >= version)]
+        for name, rule in RULES.items()
+        if version <= max(rule.former)
+    }
 
 
 def rules_to_repeat(stored: Settings) -> dict[str, Any]:
@@ -153,7 +117,7 @@ def rules_to_repeat(stored: Settings) -> dict[str, Any]:
     defaults = flatten_settings(with_defaults({}))
     values = defaults | flatten_settings(stored)
     former = former_rules(version_of(stored))
-    chosen = [name for name in RULES if name not in RULES_WITHOUT_FLAG and values[name] != former.get(name)]
+    chosen = [name for name, rule in RULES.items() if rule.has_flag and values[name] != former.get(name)]
     return {name: values[name] if name in chosen else defaults[name] for name in RULES}
 
 

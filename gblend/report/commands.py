@@ -7,15 +7,8 @@ from dataclasses import asdict
 from typing import Any
 
 from gblend.config import ComputeConfig, TrainConfig
-from gblend.config.settings import (
-    RULES_WITHOUT_FLAG,
-    changed_settings,
-    idle_rules,
-    parse_change,
-    to_flags,
-    with_defaults,
-    with_settings,
-)
+from gblend.config.rules import RULES_WITHOUT_FLAG, idle_rules
+from gblend.config.settings import changed_settings, parse_change, to_flags, with_defaults, with_settings
 from gblend.config.versions import BASE_RECIPE, RIVALS, VERSION_KEY, former_rules, version_of
 from gblend.data.clip_index import resolve_modalities
 from gblend.data.split import open_split, strata

@@ -4,7 +4,8 @@ from collections.abc import Sequence
 from itertools import combinations
 
 from gblend.config import InputConfig
-from gblend.config.settings import STACK_SUM, differing_settings, with_settings
+from gblend.config.rules import STACK_SUM
+from gblend.config.settings import differing_settings, with_settings
 from gblend.config.versions import BASE_RECIPE, VERSION_KEY
 from gblend.data.dataset_summary import summarize_dataset
 from gblend.errors import InputError

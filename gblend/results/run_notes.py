@@ -10,7 +10,8 @@ from dataclasses import replace
 from typing import Any
 
 from gblend.config.dotted_names import flag_text
-from gblend.config.settings import STACK_SUM, flatten_settings, idle_rules, with_defaults
+from gblend.config.rules import STACK_SUM, idle_rules
+from gblend.config.settings import flatten_settings, with_defaults
 from gblend.config.versions import RIVALS
 from gblend.errors import InputError
 from gblend.methods import RunSpec, method_of_row, method_order

@@ -8,7 +8,8 @@ an epoch repeat each other (``pass_windows``).
 from collections.abc import Collection, Iterable, Sequence
 
 from gblend.config import InputConfig, TrainConfig
-from gblend.config.settings import Settings, repeats_windows, with_defaults
+from gblend.config.rules import repeats_windows
+from gblend.config.settings import Settings, with_defaults
 from gblend.data.batches import steps_per_epoch
 from gblend.data.run_data import RunData
 from gblend.methods import RunSpec, method_of_row, modality_of_row, name_in_row

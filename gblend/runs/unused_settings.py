@@ -10,7 +10,7 @@ from dataclasses import dataclass
 
 from gblend.config import TrainConfig
 from gblend.config.model_config import FINE_TUNING
-from gblend.config.settings import idle_rules
+from gblend.config.rules import idle_rules
 from gblend.methods import Method, RunSpec, find_method, is_custom, with_needed_runs
 from gblend.methods.average import Average
 from gblend.methods.base import Unimodal

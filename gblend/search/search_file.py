@@ -5,7 +5,8 @@ from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass, fields, replace
 from typing import Any
 
-from gblend.config.settings import PASS_WINDOWS, nest_settings, with_defaults
+from gblend.config.rules import PASS_WINDOWS
+from gblend.config.settings import nest_settings, with_defaults
 from gblend.config.versions import VERSION, VERSION_KEY, former_rules
 from gblend.errors import InputError
 from gblend.runs.finished_runs import FinishedRun, read_run

@@ -8,7 +8,8 @@ from functools import cache
 from typing import Any
 
 from gblend.config.compute_config import GPU_SETTINGS
-from gblend.config.settings import LATER_SETTINGS, RULES
+from gblend.config.rules import RULES
+from gblend.config.settings import LATER_SETTINGS
 from gblend.config.versions import HOLDOUT_LIMIT, RIVALS, VERSION_KEY, former_defaults, former_model, version_of
 from gblend.methods import Equal, Online, method_of_row
 from gblend.schemas.run import CONFIG_FILE, RESULT_FILE

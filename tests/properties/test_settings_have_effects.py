@@ -11,7 +11,8 @@ from typing import Literal, get_args, get_origin
 
 import pytest
 
-from gblend.config.settings import RULES, setting_names
+from gblend.config.rules import RULES
+from gblend.config.settings import setting_names
 from gblend.methods.names import BUILT_IN
 from tests.support.cases import share
 from tests.support.setting_setups import TINY, Setup, Trials

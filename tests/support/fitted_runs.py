@@ -3,7 +3,8 @@
 import json
 
 import gblend as gb
-from gblend.config.settings import RULES, flatten_settings, nest_settings
+from gblend.config.rules import RULES
+from gblend.config.settings import flatten_settings, nest_settings
 from gblend.runs.finished_runs import read_run
 from tests.support.encoder_kinds import KINDS
 from tests.support.feature_tables import noisy_vectors

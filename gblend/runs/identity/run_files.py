@@ -7,7 +7,8 @@ from typing import Any, TypeVar
 
 from gblend.config import TrainConfig
 from gblend.config.roles import Role, names_with
-from gblend.config.settings import RULES, flatten_settings, settings_to_repeat
+from gblend.config.rules import RULES
+from gblend.config.settings import flatten_settings, settings_to_repeat
 from gblend.config.versions import VERSION, VERSION_KEY, version_of
 from gblend.data.run_data import RunData
 from gblend.errors import InputError
