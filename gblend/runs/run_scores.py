@@ -58,7 +58,7 @@ def score_run(
     untrained: Collection[str] = (),
     missing: Literal["drop", "zero"] = "drop",
     metric: str = ACCURACY,
-    stack_sum: str = "at-most-one",
+    stack_sum: str,
 ) -> RunScores | None:
     """Score a trained model, and the branch with the refitted fused head if there is one, on V and on all splits.
 
@@ -95,7 +95,7 @@ def score_run(
         for name in several if missing == "zero" else ():
             without[name] = {split: score_heads(tasks) for split, tasks in next(passes)[0].items()}
         return RunScores(outputs=outputs, scores=scores, predictions=None, without=without)
-    predictions = fit_and_score(outputs[HELDOUT], splits, refitted_outputs, metric, stack_sum)
+    predictions = fit_and_score(outputs[HELDOUT], splits, refitted_outputs, metric=metric, stack_sum=stack_sum)
     choices = {key: choice_of(predictions, model.branches, key) for key in data.tasks}
 
     def score_lacking(lacking: Mapping[str, SplitOutputs], refit: Mapping[str, SplitOutputs]) -> ScoresBySplit:
@@ -186,9 +186,7 @@ def _load_outputs(directory: str, keys: Iterable[str]) -> dict[str, dict[str, He
     return {split: {key: by_split[split] for key, by_split in by_task.items()} for split in splits}
 
 
-def join_runs(
-    members: Mapping[str, str], keys: Collection[str] = ("",), metric: str = ACCURACY, stack_sum: str = "at-most-one"
-) -> RunScores:
+def join_runs(members: Mapping[str, str], keys: Collection[str], metric: str, stack_sum: str) -> RunScores:
     """Combine the predictions of finished runs, given their directories by name, for some task keys.
 
     The heads are named ``<member>/<branch>``. Instead of scores of its heads, an ensemble has those of their mean: for

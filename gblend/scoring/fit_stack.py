@@ -77,20 +77,21 @@ def fit_stack(
     usable: Bool[np.ndarray, "heads clips"],
     labels: Int[np.ndarray, " clips"] | Bool[np.ndarray, "clips classes"],
     *,
-    stack_sum: str = "at-most-one",
+    stack_sum: str,
 ) -> Stack:
     """Fit the weights of a stack and their factor. With ``stack_sum="one"``, the factor is 1.
 
     Heads without any output have weight 0. Only clips with an output of all other heads are used, because the problem
     would not be convex if weights were scaled for missing heads. If there are no such clips, the weights are equal.
 
-    >>> certain, guess = [[0.9, 0.1], [0.1, 0.9]], [[0.5, 0.5], [0.5, 0.5]]
-    >>> fit_stack(np.log([certain, guess]), np.ones((2, 2), dtype=bool), np.array([0, 1])).weights.round(4).tolist()
+    >>> heads = np.log([[[0.9, 0.1], [0.1, 0.9]], [[0.5, 0.5], [0.5, 0.5]]])  # One is certain, and one guesses.
+    >>> fit_stack(heads, np.ones((2, 2), dtype=bool), np.array([0, 1]), stack_sum="one").weights.round(4).tolist()
     [1.0, 0.0]
 
     A head that gives odds of 9 to 1, and is right with odds of 3 to 1, gets the factor ln 3 / ln 9:
 
-    >>> round(fit_stack(np.log([[[0.9, 0.1]] * 4]), np.ones((1, 4), dtype=bool), np.array([0, 0, 0, 1])).factor, 4)
+    >>> head = np.log([[[0.9, 0.1]] * 4])
+    >>> round(fit_stack(head, np.ones((1, 4), dtype=bool), np.array([0, 0, 0, 1]), stack_sum="at-most-one").factor, 4)
     0.5
     """
     heads = np.flatnonzero(usable.any(axis=1))

@@ -57,7 +57,7 @@ class Choice:
     """Number of clips that these weights were fitted on."""
 
 
-def choose(valid: HeadOutputs, *, metric: str = ACCURACY, stack_sum: str = "at-most-one") -> Choice:
+def choose(valid: HeadOutputs, *, metric: str = ACCURACY, stack_sum: str) -> Choice:
     """Rank the heads by a metric and fit the stack on V, without heads that were never trained."""
     trained = np.array([head not in valid.untrained for head in valid.heads])
     stack = fit_stack(valid.log_probs, valid.usable() & trained[:, None], valid.labels, stack_sum=stack_sum)
@@ -191,15 +191,16 @@ def score_predictions(valid: HeadOutputs, splits: Mapping[str, HeadOutputs]) -> 
         valid: Outputs of the heads on V.
         splits: Outputs of the same heads on the splits to score.
     """
-    return fit_and_score({"": valid}, {split: {"": outputs} for split, outputs in splits.items()})
+    return fit_and_score({"": valid}, {split: {"": each} for split, each in splits.items()}, stack_sum="at-most-one")
 
 
 def fit_and_score(
     heldout: SplitOutputs,
     splits: Mapping[str, SplitOutputs],
     refitted: Mapping[str, SplitOutputs] | None = None,
+    *,
     metric: str = ACCURACY,
-    stack_sum: str = "at-most-one",
+    stack_sum: str,
 ) -> PredictionScores:
     """Fit all predictors on V, task by task, and score them on every split.
 

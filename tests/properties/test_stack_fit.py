@@ -42,7 +42,7 @@ def mean_loss(logits, labels):
 def test_scipy_finds_no_better_weights(heads, seed, is_multi_label):
     logits, labels = draw(heads, np.random.default_rng(seed), is_multi_label=is_multi_label)
     arguments = (log_probs_of(logits, labels), np.ones(logits.shape[:2], dtype=bool), labels)
-    fitted = fit_stack(*arguments)
+    fitted = fit_stack(*arguments, stack_sum="at-most-one")
 
     def loss(weights):
         return mean_loss(np.tensordot(weights, logits, axes=1), labels)
@@ -86,6 +86,6 @@ def test_scores_and_predictions_have_the_factor_with_any_heads_missing(heads, se
     weights = np.array([*scores.stack_weights.values()])[:, None] * counted
     weights = np.where(weights.any(axis=0), weights, counted)
     expected = scores.stack_factors[""] * np.einsum("hc,hck->ck", weights / weights.sum(axis=0), logits)
-    predicted = combine_outputs("stack", test, choose(valid))
+    predicted = combine_outputs("stack", test, choose(valid, stack_sum="at-most-one"))
     np.testing.assert_allclose(predicted.log_probs, log_probs_of(expected, labels), atol=1e-9)
     assert scores.scores["test"]["stack"].loss_nats == pytest.approx(mean_loss(expected, labels), abs=1e-9)

@@ -113,7 +113,7 @@ def verbs_and_events(method, seed, verbs, *, heads=("fused",)):
     }
     run = result(method, seed, {f"{key}/{head}": 0.5 for key in tasks for head in heads})
     splits = {"val": tasks, "test": tasks}
-    predictions = None if method.startswith("uni:") else fit_and_score(tasks, splits)
+    predictions = None if method.startswith("uni:") else fit_and_score(tasks, splits, stack_sum="at-most-one")
     return replace(run, scores=dict.fromkeys(splits, score_heads(tasks)), predictions=predictions)
 
 

@@ -56,7 +56,7 @@ def test_a_finished_run_has_the_best_head_by_the_metric_that_it_is_now_compared_
     run = result("equal", 0, dict.fromkeys(outputs.heads, 0.5))
 
     def trained(metric: str) -> RunResult:
-        scores = run_scores.score_run(model, data, refitted=None, metric=metric)
+        scores = run_scores.score_run(model, data, refitted=None, metric=metric, stack_sum="at-most-one")
         new = replace(run, scores=scores.scores, predictions=scores.predictions, without=scores.without)
         return as_compared(new, {"predict_by": "best-head", "measure_by": metric})
 

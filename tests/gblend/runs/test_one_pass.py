@@ -32,7 +32,7 @@ def windows() -> Iterator[list[int]]:
 
 def test_the_scores_at_the_end_of_a_run_take_one_pass(windows):
     model, data = make_model(MODALITIES, len(CLASSES), tiny_config().model, seed=0), tiny_data()
-    scores = score_run(model, data, refitted=model.branch(FUSED))
+    scores = score_run(model, data, refitted=model.branch(FUSED), stack_sum="at-most-one")
     assert sum(windows) == len(data.heldout) + sum(map(len, data.splits.values()))
     assert scores.predictions.scores["test"]["refit"] == scores.scores["test"][FUSED]
 

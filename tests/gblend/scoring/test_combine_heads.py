@@ -20,8 +20,8 @@ def random_logits(strengths=(1.0, 0.5, 2.0), *, clips=150, seed=0):
     return logits + np.array(strengths)[:, None, None] * (2 * truth - 1), truth
 
 
-def fitted_stack(logits, truth, **options) -> Stack:
-    return fit_stack(scipy.special.log_expit(logits), np.ones(logits.shape[:2], dtype=bool), truth, **options)
+def fitted_stack(logits, truth, stack_sum="at-most-one") -> Stack:
+    return fit_stack(scipy.special.log_expit(logits), np.ones(logits.shape[:2], dtype=bool), truth, stack_sum=stack_sum)
 
 
 def cross_entropy(weights, logits, truth):
@@ -52,7 +52,7 @@ def test_the_stack_equals_that_of_two_classes_per_label():
     logits, truth = random_logits()
     log_probs = np.stack([scipy.special.log_expit(-logits), scipy.special.log_expit(logits)], axis=-1)
     flat, usable = log_probs.reshape(3, -1, 2), np.ones((3, truth.size), dtype=bool)
-    reference = fit_stack(flat, usable, truth.reshape(-1).astype(np.int64))
+    reference = fit_stack(flat, usable, truth.reshape(-1).astype(np.int64), stack_sum="at-most-one")
     fitted = fitted_stack(logits, truth)
     np.testing.assert_allclose(fitted.weights, reference.weights, atol=1e-5)
     assert fitted.loss_nats == pytest.approx(reference.loss_nats, abs=1e-9)
@@ -139,4 +139,7 @@ def test_tensors_give_what_arrays_give(multilabel):
 
 def test_saturated_heads_of_a_diverged_run_get_weights():
     wrong = np.array([[[0.0, -700.0]], [[0.0, -740.0]]])  # The curvature is a subnormal number.
-    assert fit_stack(wrong, np.ones((2, 1), dtype=bool), np.array([1])).weights.tolist() == [1.0, 0.0]
+    assert fit_stack(wrong, np.ones((2, 1), dtype=bool), np.array([1]), stack_sum="at-most-one").weights.tolist() == [
+        1.0,
+        0.0,
+    ]

@@ -49,8 +49,8 @@ def cross_entropy(weights, head_outputs: HeadOutputs) -> float:
     return float(-joined[np.arange(len(head_outputs.labels)), head_outputs.labels].mean())
 
 
-def fitted(head_outputs: HeadOutputs, **options):
-    return fit_stack(head_outputs.log_probs, head_outputs.usable(), head_outputs.labels, **options)
+def fitted(head_outputs: HeadOutputs, stack_sum="at-most-one"):
+    return fit_stack(head_outputs.log_probs, head_outputs.usable(), head_outputs.labels, stack_sum=stack_sum)
 
 
 @pytest.mark.parametrize("seed", range(6))
