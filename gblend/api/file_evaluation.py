@@ -44,12 +44,10 @@ from gblend.results.model_score import ModelScore, ScoreWarning
 from gblend.results.text_format import capitalize, decimal
 from gblend.runs.evaluation_files import evaluation_path
 from gblend.runs.finished_runs import read_run
-from gblend.runs.flow_notes import flow_notes
 from gblend.runs.identity.leaks import FileLeaks, file_leaks
 from gblend.runs.identity.seen_clips import ScoredClips, tensor_keys
 from gblend.runs.identity.youtube_origins import segment_origins
-from gblend.runs.repeated_windows import repeated_window_notes
-from gblend.runs.stack_notes import stack_notes
+from gblend.runs.model_notes import notes_on_model
 from gblend.runs.trained_network import TrainedNetwork
 from gblend.schemas import SPLITS, Task
 from gblend.schemas.features import FeatureSpec, RgbSpec, WaveformSpec, fingerprint_of
@@ -162,8 +160,7 @@ def evaluate_files(
     leaks = file_leaks(trained.directory, _identify_clips(manifest, media, job))
     is_known = leaks.is_seen
     notes = [*filter(None, [trained.result.unfinished]), *trained.precision_notes]
-    finished = read_run(trained.directory)
-    notes += (*repeated_window_notes([finished]), *flow_notes([finished]), *stack_notes([trained.result]))
+    notes += notes_on_model([read_run(trained.directory)], scored=[trained.result])
     if damaged := [each.file for each in predictions if "damaged" in each.note_kinds]:
         notes.append(f"{len(damaged)} clips are damaged, and only their readable part is scored: {shorten(damaged)}")
 

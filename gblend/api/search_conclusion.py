@@ -28,7 +28,7 @@ from gblend.search.cost import final_cost
 from gblend.search.final_comparison import FINAL_DIRECTORY, FINAL_FILE, plan_rows
 from gblend.search.race import RACE_DIRECTORY, Race, entrants, plan_race, race_scores, race_seconds, with_margin
 from gblend.search.search_config import Search
-from gblend.search.search_file import former_rule_notes, stored_notes
+from gblend.search.search_file import notes_on_trials, stored_notes
 from gblend.search.stored_models import read_final, score_models
 from gblend.search.trial_config import CHOICE_OF_CLIPS, FINISHED_TRIALS, TrialConfig
 from gblend.search.trial_results import Trial, count_unfinished, require_storage, search_notes
@@ -62,7 +62,7 @@ class Conclusion:
         selection, last_notes = self._retrain(stored) if search.final_seeds else self._keep_models(stored)
 
         notes = [*search_notes(self.trials, samples), *choice_notes(selection.choice)]
-        notes += [*stored_notes(self.prepared.identity), *former_rule_notes(search.out, self.trials)]
+        notes += [*stored_notes(self.prepared.identity), *notes_on_trials(search.out, self.trials)]
         notes += [note for note in search_leaks(search.data, search.recipe) if note not in notes]
         final = read_final(search.out, selection)
         if final is not None and final.has_new_seeds:

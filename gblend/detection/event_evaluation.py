@@ -33,9 +33,9 @@ from gblend.process.machine_limits import is_on_cluster
 from gblend.process.progress import progress
 from gblend.results.text_format import aligned, decimal
 from gblend.runs.finished_runs import read_run
-from gblend.runs.flow_notes import flow_notes
 from gblend.runs.identity.leaks import file_leaks
 from gblend.runs.identity.seen_clips import ScoredClips
+from gblend.runs.model_notes import notes_on_model
 from gblend.runs.trained_network import in_precision, load_trained
 from gblend.schemas.checks import require
 from gblend.schemas.heads import head_name
@@ -120,7 +120,7 @@ def evaluate_events(
     notes = [
         *filter(None, [trained.result.unfinished]),
         *trained.precision_notes,
-        *flow_notes([read_run(run)]),
+        *notes_on_model([read_run(run)]),
         *found.notes,
         *source_videos.missing_notes(found.events),
         *unread,

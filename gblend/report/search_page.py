@@ -26,7 +26,7 @@ from gblend.search.cost import trained_branch_epochs
 from gblend.search.final_comparison import EQUAL, FINAL_DIRECTORY, UNSEARCHED
 from gblend.search.point_text import method_text, point_text, value_text
 from gblend.search.race import RACE_DIRECTORY, Race
-from gblend.search.search_file import LEAKS, WARNINGS, former_rule_notes, stored_notes
+from gblend.search.search_file import LEAKS, WARNINGS, notes_on_trials, stored_notes
 from gblend.search.stored_models import read_final
 from gblend.search.trial_config import SEARCH_FILE
 from gblend.search.trial_files import load_trials
@@ -58,7 +58,7 @@ def write_search_report(directory: str, *, out: str, title: str = "", final: Fin
     selection, notes = read_selection(directory, trials), search_notes(trials, planned_trials(directory))
     notes += [
         *stored_notes(config),
-        *former_rule_notes(directory, trials),
+        *notes_on_trials(directory, trials),
         *choice_notes(selection and selection.choice),
     ]
     config = {name: value for name, value in config.items() if name not in (LEAKS, WARNINGS)}

@@ -22,12 +22,10 @@ from gblend.results.text_format import join_words
 from gblend.results.underfitting import underfitting
 from gblend.runs.divergence import TRY_AGAIN, can_try_again
 from gblend.runs.finished_runs import FinishedRun
-from gblend.runs.flow_notes import flow_notes
 from gblend.runs.identity.run_files import ANNOTATIONS, identifying_settings
 from gblend.runs.identity.same_work import CODE, CODE_KEYS, code_changes, stored_code
 from gblend.runs.identity.starting_weights import WEIGHT_CHECKSUMS
-from gblend.runs.repeated_windows import repeated_window_notes
-from gblend.runs.stack_notes import stack_notes
+from gblend.runs.model_notes import notes_on_model
 from gblend.schemas.features import fingerprint_of
 from gblend.schemas.heads import FUSED, branches_of, head_name, heads_by_task
 from gblend.schemas.run import STACK, RunResult, ScoresBySplit
@@ -59,8 +57,8 @@ def notes_on(runs: Sequence[FinishedRun]) -> tuple[str, ...]:
     for shared in alike.values():
         count = f"In {_count_runs([method for method, _ in shared])}, such as " if len(shared) > 1 else ""
         notes.append(count + shared[0][1])
-    notes += stack_notes(run.result for run in runs)
-    return (*notes, *_rule_notes(runs), *repeated_window_notes(runs), *flow_notes(runs), *class_coverage_notes(runs))
+    of_models = notes_on_model(runs, scored=(run.result for run in runs))
+    return (*notes, *_rule_notes(runs), *of_models, *class_coverage_notes(runs))
 
 
 def _rule_notes(runs: Sequence[FinishedRun]) -> list[str]:

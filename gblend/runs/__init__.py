@@ -32,7 +32,7 @@ During training:
 After training:
 
     run_scores.py          scores the result; missing_modalities.py chooses the heads for clips that lack a modality
-    stack_notes.py         notes that the stack damps overconfident heads
+    model_notes.py         all notes on a stored model; stack_notes.py has that on overconfident heads
     run_output.py          builds the result, and writes the run
     finished_runs.py       reads the records of a run back, and trained_network.py its model
     evaluation.py          scores that model with several views, for evaluation_files.py

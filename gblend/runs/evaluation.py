@@ -36,12 +36,10 @@ from gblend.networks import distributed
 from gblend.process.durations import PROGRESS_INTERVAL_S, Report, Timer
 from gblend.runs.evaluation_files import SplitScores, clip_scores_path, read_evaluation
 from gblend.runs.finished_runs import FinishedRun, main_prediction, read_run
-from gblend.runs.flow_notes import flow_notes
 from gblend.runs.identity.dataset_location import is_dataset_of
 from gblend.runs.identity.leaks import evaluation_leaks
-from gblend.runs.repeated_windows import repeated_window_notes
+from gblend.runs.model_notes import notes_on_model
 from gblend.runs.run_scores import scores_of_first_worker
-from gblend.runs.stack_notes import stack_notes
 from gblend.runs.trained_network import TrainedNetwork, load_trained
 from gblend.schemas import DatasetInfo
 from gblend.schemas.heads import tasks_by_key
@@ -133,7 +131,7 @@ def open_evaluation(
     notes += (*trained.precision_notes, *_embedding_notes(trained, info, views))
     notes += _rule_notes(trained, opened.clips.present)
     finished = read_run(trained.directory)
-    notes += (*repeated_window_notes([finished]), *flow_notes([finished]), *stack_notes([trained.result]))
+    notes += tuple(notes_on_model([finished], scored=[trained.result]))
     for key, task in inputs.by_key.items():
         has_clip = np.array(count_classes(opened.clips.labels[key], len(task.classes))) > 0
         metric = "mAP" if task.kind == "multi" else shown_mean(chosen_metric(finished.config))

@@ -1,21 +1,21 @@
 """``search.json``: a search continues with the settings and rules that it began with, or not at all."""
 
 import json
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, fields, replace
 from typing import Any
 
-from gblend.config.rules import PASS_WINDOWS
+from gblend.config.rules import repeats_windows
 from gblend.config.settings import nest_settings, with_defaults
 from gblend.config.versions import VERSION, VERSION_KEY, former_rules
 from gblend.errors import InputError
-from gblend.runs.finished_runs import FinishedRun, read_run
-from gblend.runs.flow_notes import flow_notes, may_have_flow_notes
+from gblend.runs.finished_runs import read_run
+from gblend.runs.flow_notes import may_have_flow_notes
 from gblend.runs.identity.dataset_location import DatasetLocation, write_location
 from gblend.runs.identity.run_files import describe_data_change
 from gblend.runs.identity.same_work import work_changes
 from gblend.runs.identity.starting_weights import WEIGHT_CHECKSUMS
-from gblend.runs.repeated_windows import repeated_window_notes
+from gblend.runs.model_notes import notes_on_model
 from gblend.schemas.run import RESULT_FILE
 from gblend.search.cuts import default_rung_fraction
 from gblend.search.recipe_spaces import RECIPE_SPACES
@@ -92,26 +92,19 @@ def with_rules(search: Search) -> Search:
     )
 
 
-def former_rule_notes(out: str, trials: Sequence[Trial]) -> list[str]:
-    """Return the warnings on the trials of a search that an earlier release has begun, and on their flow encoders."""
+def notes_on_trials(out: str, trials: Sequence[Trial]) -> list[str]:
+    """Return `notes_on_model` for the trials of a search. Only the runs whose settings allow such a note are read."""
     if (begun := read_search(out)) is None:
         return []
-    rules = former_rules(begun.settings_version)
-    with_passes = []
-    with_flow = []
+    shared = begun.settings | former_rules(begun.settings_version)
+    runs = []
     for trial in trials:
-        settings = with_defaults(nest_settings(begun.settings | rules | trial.trial_config.settings))
-        if PASS_WINDOWS in rules and settings["min_epoch_steps"]:
-            with_passes.append(trial)
-        if may_have_flow_notes(settings) or settings["model"]["head_init"] == "regression":  # That may keep epoch 0.
-            with_flow.append(trial)
-    return [*repeated_window_notes(_finished_runs(with_passes)), *flow_notes(_finished_runs(with_flow))]
-
-
-def _finished_runs(trials: Sequence[Trial]) -> Iterator[FinishedRun]:
-    runs = (f"{trial.directory}/{RUN_DIRECTORY}" for trial in trials)
+        settings = with_defaults(nest_settings(shared | trial.trial_config.settings))
+        may_keep_start = settings["model"]["head_init"] == "regression"
+        if repeats_windows(settings) or may_have_flow_notes(settings) or may_keep_start:
+            runs.append(f"{trial.directory}/{RUN_DIRECTORY}")
     # Users delete the runs of losing trials to save space.
-    return (read_run(run) for run in runs if exists(f"{run}/{RESULT_FILE}"))
+    return notes_on_model([read_run(run) for run in runs if exists(f"{run}/{RESULT_FILE}")])
 
 
 def require_same_search(out: str, settings: Mapping[str, Any], checksums: Mapping[str, str] | None = None) -> None:

@@ -45,7 +45,7 @@ def evaluate(tmp_path, monkeypatch, notes):
             inputs=SimpleNamespace(by_key=TASKS), result=SimpleNamespace(unfinished=""), precision_notes=[]
         ),
         "read_run": lambda _: None,
-        "flow_notes": lambda _: [],
+        "notes_on_model": lambda _: [],
         "in_precision": lambda trained, _: trained,
         "window_s": lambda _: 1.0,
         "decode_job": lambda *_, **__: None,
