@@ -15,6 +15,8 @@ from tests.support.cases import seeds
 from tests.support.media import copy_video, gray_level, note_texts, ordinary_clip, steady, tone, write_media
 from tests.support.small_jobs import FEATURES, config, run
 
+FRAME_S = 1 / 25
+
 
 def stored_without_frames(clip):
     if isinstance(clip, ClipFailure):
@@ -23,10 +25,23 @@ def stored_without_frames(clip):
     return clip.duration_s, video, clip.audio and hash(clip.audio.samples.tobytes()), clip.notes
 
 
+def begins_in_last_frame(clip):
+    """Whether a clip that was decoded with frames begins during the last one, and loses the audio that goes on.
+
+    The two paths differ there. The one that skips frames sees only this frame, takes it for the cover of the audio,
+    and keeps the audio. Either correction would change stored clips, so it must wait for a new dataset format.
+    """
+    if isinstance(clip, ClipFailure) or clip.duration_s > FRAME_S + 1e-6:
+        return False
+    return any(note.what == "audio left out after the last frame" for note in clip.notes)
+
+
 def assert_same_as_with_frames(path, clips=(WHOLE,), fps=15.0):
     rgb = RgbSpec(fps=fps, short_side_px=32)
     counted = decode(path, clips, rgb=rgb, counts_only=True)
-    assert [*map(stored_without_frames, counted)] == [*map(stored_without_frames, decode(path, clips, rgb=rgb))]
+    for clip, with_frames in zip(counted, decode(path, clips, rgb=rgb), strict=True):
+        if not begins_in_last_frame(with_frames):
+            assert stored_without_frames(clip) == stored_without_frames(with_frames)
     return counted
 
 
@@ -47,6 +62,19 @@ def test_counted_frames_give_the_same_clip(seed, tmp_path):
     starts_s = [rng.uniform(0, 4) for _ in range(rng.randint(0, 3))]
     clips = [replace(WHOLE, start_s=start_s, end_s=start_s + rng.uniform(0.05, 3)) for start_s in starts_s]
     assert_same_as_with_frames(path, clips or [WHOLE], fps=rng.choice([2.0, 10.0, 15.0, 30.0]))
+
+
+def test_a_clip_that_begins_in_the_last_frame_keeps_the_longer_audio_only_without_frames(tmp_path):
+    path = write_media(
+        tmp_path / "a.mp4", pts_s=steady(2), waveform=tone(440, seconds=4), video_codec="libx264", audio_codec="aac"
+    )
+    for before_end_s, is_excluded in ((0.008, True), (0.048, False)):
+        clips = [replace(WHOLE, start_s=2 - before_end_s, end_s=3 - before_end_s)]
+        (counted,) = decode(path, clips, rgb=RgbSpec(short_side_px=32), counts_only=True)
+        (with_frames,) = decode(path, clips, rgb=RgbSpec(short_side_px=32))
+        assert begins_in_last_frame(with_frames) == is_excluded
+        assert with_frames.duration_s == pytest.approx(before_end_s)
+        assert counted.duration_s == pytest.approx(1.0 if is_excluded else before_end_s)
 
 
 @pytest.mark.slow

@@ -259,10 +259,13 @@ def test_onnx(run, tmp_path):
 
 
 @for_all(WITH_MODEL)
-def test_the_history_and_the_log_have_the_metric_of_the_run_after_every_epoch(run):
+def test_the_history_and_the_log_have_the_metric_of_the_run_after_every_epoch(run, monkeypatch):
     history, ids = run.read("history.jsonl"), run.scored_ids("heldout")
+    kept_epoch = run.result["kept_epoch"]
+    if run.method.estimates_weights:  # O and G are those of the fused head itself, so its history has no stand-in.
+        monkeypatch.setattr(run.networks[""].network, "stand_in_without", ())
     if run.method.name != "linear+equal":  # Its history is that of one of its two members.
-        run.assert_scores(history[run.result["kept_epoch"] or -1]["heldout"], run.expected(ids), ids)
+        run.assert_scores(history[-1 if kept_epoch is None else kept_epoch]["heldout"], run.expected(ids), ids)
     for record in history[1:]:
         (line,) = (line for line in run.log if line.startswith(f"{run.method.name} seed 0: epoch {record['epoch']} of"))
         for head, score in record["heldout"].items():
