@@ -88,12 +88,12 @@ class SearchResult(Tabular):
         }
 
     def to_text(self, *, columns: int | None = None) -> str:
-        """Return the winner beside its baselines, the `verdict` and the `notes`, wrapped at a width."""
+        """Return the winner beside its baselines, each sentence of `verdict` and `notes` once, wrapped at a width."""
         tables = self._tables if self._final is None else self._final.labelled_tables
         lines = [table_to_text(table, columns=columns) for table in tables]
         if self._final is not None:
             lines += [wrapped(self._final.legend, columns), ""]
-        return "\n".join([*lines, *(wrapped(text, columns) for text in (*self.verdict, *self.notes))])
+        return "\n".join([*lines, *(wrapped(text, columns) for text in dict.fromkeys((*self.verdict, *self.notes)))])
 
     def __fspath__(self) -> str:
         return self.path

@@ -192,6 +192,6 @@ def _to_array(cells: pa.Array, clip_ids: list[str], path: str) -> Float32[np.nda
     values = rows.values.reshape(len(clip_ids), *shape)
     not_finite = np.flatnonzero(~np.isfinite(values.reshape(len(clip_ids), -1)).all(axis=1))
     if len(not_finite):
-        at = not_finite[0]
-        raise InputError(non_finite_text(f"{path}: the tensor of clip {clip_ids[at]!r}", values[at]))
+        problem = non_finite_text(f"{path}: the tensor of clip {clip_ids[not_finite[0]]!r}", values[not_finite[0]])
+        raise InputError(f"{problem}; if the clip lacks the modality, leave its cell empty (null)")
     return values

@@ -56,11 +56,7 @@ def write_search_report(directory: str, *, out: str, title: str = "", final: Fin
     """
     trials, config = load_trials(directory), read_object(f"{directory}/{SEARCH_FILE}")
     selection, notes = read_selection(directory, trials), search_notes(trials, planned_trials(directory))
-    notes += [
-        *stored_notes(config),
-        *notes_on_trials(directory, trials),
-        *choice_notes(selection and selection.choice),
-    ]
+    notes += [*stored_notes(config), *notes_on_trials(directory, trials), *choice_notes(selection and selection.choice)]
     config = {name: value for name, value in config.items() if name not in (LEAKS, WARNINGS)}
     best, about = selection and selection.winner, read_about(directory)
     finished = best if best and best.state == "finished" else None
@@ -120,7 +116,7 @@ def write_search_page(
         title=title,
         subtitle=_subtitle(trials, metric, further_costs or {}),
         headline=headline,
-        facts=[*facts, *notes],
+        facts=[*dict.fromkeys([*facts, *notes])],
         split=scored_split(trials),
         race=race_table(trials, selection.race) if selection and selection.race else None,
         best=None

@@ -40,7 +40,7 @@ def notes_on(runs: Sequence[FinishedRun]) -> tuple[str, ...]:
 
     Notes that name their run count as one if they differ only in that name, in heads and in numbers.
     """
-    alike: dict[str, list[tuple[str, str]]] = {}
+    alike: dict[str, list[tuple[str, str, str]]] = {}
     for run in runs:
         result = run.result
         title = f"{name_in_row(result.method)} seed {result.seed}"
@@ -50,13 +50,15 @@ def notes_on(runs: Sequence[FinishedRun]) -> tuple[str, ...]:
         for note in (*result.notes, *_unscored(result), *own):
             if note.startswith(names):
                 renamed = note.replace(title, f"{result.method} seed {result.seed}", 1)
-                alike.setdefault(re.sub(varying, "", note), []).append((result.method, renamed))
+                # A title comes before a colon, and a name is the subject of its sentence.
+                lead = "such as" if note.startswith(f"{title}:") else "the same has happened. For example,"
+                alike.setdefault(re.sub(varying, "", note), []).append((result.method, lead, renamed))
             else:
-                alike[note] = [(result.method, note)]
+                alike[note] = [(result.method, "", note)]
     notes = []
     for shared in alike.values():
-        count = f"In {_count_runs([method for method, _ in shared])}, such as " if len(shared) > 1 else ""
-        notes.append(count + shared[0][1])
+        _, lead, note = shared[0]
+        notes.append(f"In {_count_runs([method for method, *_ in shared])}, {lead} {note}" if len(shared) > 1 else note)
     of_models = notes_on_model(runs, scored=(run.result for run in runs))
     return (*notes, *_rule_notes(runs), *of_models, *class_coverage_notes(runs))
 

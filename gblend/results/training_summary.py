@@ -12,6 +12,7 @@ from statistics import fmean
 from gblend.methods import Method, method_of_row
 from gblend.methods.baselines import EnsembleWithNaive
 from gblend.results.differences import plain_predictor
+from gblend.results.run_notes import has_diverged
 from gblend.runs.finished_runs import FinishedRun
 from gblend.runs.trained_network import stored_inputs
 from gblend.schemas.heads import FUSED, branch_of, branches_of, task_key_of
@@ -103,7 +104,7 @@ def _allowed_epochs(run: FinishedRun) -> float:
 
 def _train_score(run: FinishedRun, task: str, metric: str) -> float:
     values = [measured_by(score, metric).value for score in _train_scores(run, task)]
-    return fmean(values) if values else math.nan
+    return fmean(values) if values and not has_diverged(run) else math.nan
 
 
 def _train_scores(run: FinishedRun, task: str) -> list[HeadScore]:

@@ -51,6 +51,10 @@ def test_a_finished_run_gets_the_warning_with_every_score(capsys):
     label = json.loads(Path(FINISHED, "inputs.json").read_text())["tasks"][0]["classes"][0]
     write_clips(Path("new", label), clips=1, distinct=1, seconds=0.5, height=48, width=64, fps=10)
     assert WARNING in run_job(f"evaluate --run {FINISHED} --data new --clips 1 --no-images", capsys)[1]
+    video = next(Path("new", label).iterdir()).relative_to("new")
+    Path("events.csv").write_text(f"file,start,end,label\n{video},0,0.4,{label}\n")
+    on_events = f"evaluate --run {FINISHED} --events --annotations events.csv --videos new --stride-s 0.2"
+    assert WARNING in run_job(on_events, capsys)[1]
     assert Path(FINISHED, "result.json").read_bytes() == stored
 
 

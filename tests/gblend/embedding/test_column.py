@@ -223,6 +223,10 @@ WRONG = [
         {"a": [1.0, 2.0], "b": [1.0, float("nan")]},
         r"clip 'b' is not finite .* at index \[1\] .* NaN",
     ),
+    (
+        {"a": [1.0, 2.0], "b": [float("nan")] * 2},
+        r"clip 'b' is not finite .* at index \[0\] .* NaN.* lacks the modality, leave its cell empty \(null\)",
+    ),
     ({"a": [1.0, 1e39]}, r"clip 'a' is not finite in single precision at index \[1\] .* is inf; replace"),
     ({"a": [1.0, 2.0], "b": [1.0, None]}, r"tensor of clip 'b' is not finite .* where it is missing"),
     ({"a": [[1.0], [2.0]], "b": [[1.0], None]}, r"tensor of clip 'b' has lists of several lengths"),

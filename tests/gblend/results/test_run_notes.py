@@ -10,6 +10,7 @@ from gblend.recipes import small_cpu
 from gblend.report.comparison_report import _difference_notes
 from gblend.results.comparison import compare_runs
 from gblend.results.run_notes import divergence, has_diverged, name_by_settings, notes_on, require_useful
+from gblend.runs.divergence import divergence_note
 from gblend.runs.finished_runs import FinishedRun
 from gblend.schemas.run import PredictionScores
 from tests.support.synthetic import history, result, score
@@ -49,6 +50,19 @@ def test_a_network_that_diverged_is_neither_scored_nor_asked():
     require_useful(diverged("rgb"))
     with pytest.raises(ValueError, match=r"the model in /runs/a is of no use: the losses of rgb and fused"):
         require_useful(diverged("rgb", "fused"))
+
+
+def test_a_diverged_run_has_no_score_on_its_training_clips():
+    assert math.isnan(compare_runs([diverged("rgb", "fused")]).table.rows[0].training.score)
+    assert math.isfinite(compare_runs([run()]).table.rows[0].training.score)
+
+
+def test_a_note_whose_subject_is_its_run_stays_a_sentence_for_several_runs():
+    runs = [run(method) for method in ("naive", "equal")]
+    notes = [divergence_note(f"{each.result.method}-s0", epoch=at + 1, kept_epoch=None) for at, each in enumerate(runs)]
+    noted = [replace(each, result=replace(each.result, notes=(note,))) for each, note in zip(runs, notes, strict=True)]
+    assert notes_on(noted[:1])[0] == notes[0]
+    assert notes_on(noted)[0] == f"In 2 runs (naive, equal), the same has happened. For example, {notes[0]}"
 
 
 def test_a_run_that_kept_an_epoch_before_its_losses_diverged_is_of_use():

@@ -14,6 +14,7 @@ from gblend.runs.source_run import start_model
 from tests.support.direction_videos import DIRECTIONS, SETTINGS, direction_dataset, write_image_model
 from tests.support.fitted_runs import begin_as_earlier_release
 from tests.support.interrupted_runs import assert_same_run, stop_before
+from tests.support.local_search import train_trials_here
 from tests.support.trained_runs import parameters
 
 pytestmark = [pytest.mark.slow, pytest.mark.in_process]
@@ -141,9 +142,21 @@ def test_a_frozen_encoder_stays_frozen_and_gets_a_note_if_it_is_blind(changes, m
     config = OF_FLOW.with_settings(changes | {"model.encoders.trained": "none"})
     run = gb.fit("data", config, method=method, out=tmp_path)
     assert any(line.endswith(" is frozen") for line in lines)
-    assert sum(BLIND in line and "--model.encoders.trained none" in line for line in lines) == is_blind
+    (score,) = (at for at, line in enumerate(lines) if "accuracy val" in line)
+    for part in (lines[:score], lines[score:]):
+        assert sum(BLIND in line and "--model.encoders.trained none" in line for line in part) == is_blind
     run.evaluate("data", views=1)
-    assert sum(BLIND in line for line in lines) == 2 * is_blind
+    assert sum(BLIND in line for line in lines) == 3 * is_blind
+
+
+@pytest.mark.report
+def test_a_search_that_keeps_its_models_shows_the_note_once(tmp_path, monkeypatch):
+    train_trials_here(monkeypatch)
+    config = OF_FLOW.with_settings(OF_FRAMES | {"modalities": ["rgb", "flow"], "model.encoders.trained": "none"})
+    search = gb.tune("data", config, out=tmp_path, space="schedules", num_samples=1, retrain=False)
+    assert search.to_text().count(BLIND) == 1
+    assert (tmp_path / "report.html").read_text().count(BLIND) == 1
+    assert [sum(BLIND in text for text in search.to_json()[key]) for key in ("verdict", "notes")] == [1, 1]
 
 
 def test_a_run_that_keeps_its_fitted_heads_gets_a_note(tmp_path, lines):

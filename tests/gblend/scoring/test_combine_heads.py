@@ -139,7 +139,5 @@ def test_tensors_give_what_arrays_give(multilabel):
 
 def test_saturated_heads_of_a_diverged_run_get_weights():
     wrong = np.array([[[0.0, -700.0]], [[0.0, -740.0]]])  # The curvature is a subnormal number.
-    assert fit_stack(wrong, np.ones((2, 1), dtype=bool), np.array([1]), stack_sum="at-most-one").weights.tolist() == [
-        1.0,
-        0.0,
-    ]
+    fitted = fit_stack(wrong, np.ones((2, 1), dtype=bool), np.array([1]), stack_sum="at-most-one")
+    assert fitted.weights.tolist() == [1.0, 0.0]
