@@ -97,10 +97,11 @@ class EncodersConfig:
             module, _, attribute = path.partition(":")
             if module in LIBRARIES and attribute:
                 if name not in LIBRARIES[module]:
+                    weights = "load the weights of a ResNet with --model.audio-weights, " if name == "logmel" else ""
                     raise InputError(
                         f"model.encoders.{name} cannot be {path!r}: models of {module} read "
-                        f"{' and '.join(LIBRARIES[module])}; for audio, set waveform to transformers:NAME, store "
-                        "features with `gblend embed`, or give a module:callable"
+                        f"{' and '.join(LIBRARIES[module])}; for audio, {weights}set waveform to transformers:NAME, "
+                        "store features with `gblend embed`, or give a module:callable"
                     )
             elif not (module and attribute.isidentifier()):
                 raise InputError(

@@ -82,7 +82,7 @@ def train_config(**changes) -> TrainConfig:
         (
             EncodersConfig,
             {"logmel": "timm:resnet18"},
-            "models of timm read rgb and flow; for audio, .* `gblend embed`",
+            "models of timm read rgb and flow; for audio, .* --model.audio-weights, .* `gblend embed`",
         ),
         (EncodersConfig, {"last_blocks": 0}, "model.encoders.last_blocks must be at least 1, got 0"),
         (EncodersConfig, {"learning_rate_factor": NAN}, "learning_rate_factor must be positive, got nan"),
