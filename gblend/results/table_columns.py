@@ -99,7 +99,7 @@ def verdict_columns(table: ComparisonTable, predictors: Sequence[PredictorRow]) 
     joining = STACK if table.joint_predictor == FUSED else table.joint_predictor
     joined = {row.method: row.scores[joining].mean for row in predictors if joining in row.scores}
     columns = [
-        _number_column("train", (row.training.score for row in rows)),
+        _text_column("train", (decimal(row.training.score) if row.training.clips else "" for row in rows)),
         _text_column(table.split, (decimal(row.plain_score) for row in rows)),
         _column(f"vs {table.reference}", (row.differences.get(table.reference) for row in rows), signed=True),
         _number_column(f"with {joining}", (joined.get(row.method, math.nan) for row in rows)),

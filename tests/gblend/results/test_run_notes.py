@@ -10,6 +10,8 @@ from gblend.recipes import small_cpu
 from gblend.report.comparison_report import _difference_notes
 from gblend.results.comparison import compare_runs
 from gblend.results.run_notes import divergence, has_diverged, name_by_settings, notes_on, require_useful
+from gblend.results.table_columns import verdict_columns
+from gblend.results.text_format import decimal
 from gblend.runs.divergence import divergence_note
 from gblend.runs.finished_runs import FinishedRun
 from gblend.schemas.run import PredictionScores
@@ -52,9 +54,12 @@ def test_a_network_that_diverged_is_neither_scored_nor_asked():
         require_useful(diverged("rgb", "fused"))
 
 
-def test_a_diverged_run_has_no_score_on_its_training_clips():
-    assert math.isnan(compare_runs([diverged("rgb", "fused")]).table.rows[0].training.score)
-    assert math.isfinite(compare_runs([run()]).table.rows[0].training.score)
+def test_a_diverged_run_has_a_dash_for_its_training_clips_and_a_run_without_a_history_nothing():
+    runs = [run("naive"), diverged("rgb", "fused"), replace(run("umt"), history=())]
+    table = compare_runs(runs).table
+    (train,) = (column for column in verdict_columns(table, ()) if column.title == "train")
+    cells = {row.method: cell.text for row, cell in zip(table.rows, train.cells, strict=True)}
+    assert cells == {"naive": f"{runs[0].history[-1].train['fused'].value:.3f}", "equal": decimal(None), "umt": ""}
 
 
 def test_a_note_whose_subject_is_its_run_stays_a_sentence_for_several_runs():
