@@ -37,6 +37,12 @@ def require_encoder() -> None:
         )
 
 
+def x264_parameters(settings: Mapping[str, Any]) -> str:
+    """Return FFmpeg's option ``x264-params`` for the settings `FeatureSpec.h264`."""
+    parameters = {"keyint": settings["key_frame_interval"], **LAYOUT, **settings.get("x264", {})}
+    return ":".join(f"{name}={value}" for name, value in parameters.items())
+
+
 def encode_h264(
     frames: Sequence[UInt8[np.ndarray, "height width 3"]], *, crf: int, settings: Mapping[str, Any] = H264
 ) -> list[bytes]:
@@ -51,12 +57,7 @@ def encode_h264(
     encoder.framerate, encoder.time_base = Fraction(NOMINAL_FPS), Fraction(1, NOMINAL_FPS)
     # The bytes would otherwise depend on the number of cores and, without cpu-independent, on the instruction set.
     encoder.thread_count = 1
-    parameters = {"keyint": settings["key_frame_interval"], **LAYOUT, **settings.get("x264", {})}
-    encoder.options = {
-        "crf": str(crf),
-        "preset": settings["preset"],
-        "x264-params": ":".join(f"{name}={value}" for name, value in parameters.items()),
-    }
+    encoder.options = {"crf": str(crf), "preset": settings["preset"], "x264-params": x264_parameters(settings)}
     # x264 copies each frame, so one serves for all. It is not made by `from_numpy_buffer`, which in PyAV 18 misplaces
     # the chroma planes unless the height is a multiple of 4.
     frame = av.VideoFrame(encoder.width, encoder.height, settings["pixel_format"])

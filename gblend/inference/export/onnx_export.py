@@ -20,7 +20,8 @@ from torch.overrides import TorchFunctionMode
 from gblend.data.torch_dataset import single_or_dict
 from gblend.errors import InputError
 from gblend.inference.export.clip_classifier import ClipClassifier
-from gblend.inference.export.encoder_description import describe_encoders, describe_flow, describe_frames
+from gblend.inference.export.encoder_description import describe_encoders
+from gblend.inference.export.window_description import describe_windows
 from gblend.inference.muted_audio import AUDIO, SILENT_DBFS
 
 logger = logging.getLogger(__name__)
@@ -101,8 +102,8 @@ def describe(network: ClipClassifier) -> dict[str, Any]:
         axes = ", ".join(map(str, network.input_shapes[name]))
         texts[name] = f"(batch, {axes}), float32, embeddings by {encoder['encoder']}, as 'encoders' describes them"
         logger.warning(f"the ONNX file lacks {encoder['encoder']}; its metadata 'encoders' has how to compute {name}")
-    flow_steps = describe_flow(network.trained) if "flow" in texts else []
-    if "flow" in texts and not flow_steps:
+    steps = describe_windows(network.trained)
+    if "flow" in texts and "flow_steps" not in steps:
         texts["flow"] += "; the steps from a video to it are missing"
     masks = {f"{MASK_PREFIX}{name}": f"(batch), bool, whether the clip has {name}" for name in texts}
     for name, encoder in encoders.items():
@@ -117,8 +118,7 @@ def describe(network: ClipClassifier) -> dict[str, Any]:
         "inputs": texts | masks,
         "window": asdict(network.window),
         "features": {name: features.describe(name) for name in features.modalities if name in read},
-        **({"frame_steps": describe_frames(network.trained)} if "rgb" in texts else {}),
-        **({"flow_steps": flow_steps} if flow_steps else {}),
+        **steps,
         **({"encoders": encoders} if encoders else {}),
     }
 

@@ -1,21 +1,20 @@
 """A program without gblend can compute the inputs of an ONNX file from its metadata."""
 
-import json
-
 import cv2
 import numpy as np
-import onnxruntime
 import pytest
 
 import gblend as gb
 from gblend.embedding.extractor import MOTION
 from gblend.embedding.presets import FAST, stored_features
+from gblend.inference.export.onnx_export import describe
 from gblend.schemas import RgbSpec
 from tests.support.audio_models import write_whisper
 from tests.support.image_models import write_dinov2
 from tests.support.media import steady, write_media
 from tests.support.onnx_motion import classify_motion
 from tests.support.onnx_program import classify
+from tests.support.onnx_windows import open_model
 from tests.support.small_classifiers import BLUE, GREY, HERE, RED, alarm_model
 
 pytestmark = [pytest.mark.slow, pytest.mark.in_process]
@@ -23,8 +22,7 @@ pytestmark = [pytest.mark.slow, pytest.mark.in_process]
 
 def exported(run, path):
     run.export_onnx(path)
-    session = onnxruntime.InferenceSession(path)
-    return session, {key: json.loads(text) for key, text in session.get_modelmeta().custom_metadata_map.items()}
+    return open_model(path)
 
 
 def write_colours(path, *, seconds, seed, colours):
@@ -56,8 +54,16 @@ def test_a_program_that_follows_the_metadata_has_the_prediction_for_a_long_wide_
 
 def test_the_metadata_of_an_audio_encoder_name_rate_bins_and_windows(tmp_path):
     run = alarm_model(tmp_path, f"transformers:{write_whisper(tmp_path / 'whisper')}", deviation=True, padding=False)
-    steps = " ".join(exported(run, tmp_path / "model.onnx")[1]["encoders"]["acoustic"]["steps"])
-    for fact in ("16000 Hz", "whole seconds", "ceil(seconds * 2)", "standard deviation", "2 steps", "windows of 1 s"):
+    steps = " ".join(describe(run.load_model())["encoders"]["acoustic"]["steps"])
+    for fact in (
+        "Mix it to mono",
+        "16000 Hz",
+        "whole seconds",
+        "ceil(seconds * 2)",
+        "standard deviation",
+        "2 steps",
+        "windows of 1 s",
+    ):
         assert fact in steps
 
 

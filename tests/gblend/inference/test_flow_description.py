@@ -1,10 +1,8 @@
 """A program without gblend can compute the flow input of an ONNX file from its metadata, or the export says why not."""
 
-import json
 from dataclasses import replace
 
 import numpy as np
-import onnxruntime
 import pytest
 
 import gblend as gb
@@ -13,17 +11,16 @@ from gblend.inference.export.clip_classifier import ClipClassifier
 from gblend.inference.export.onnx_export import describe
 from gblend.schemas import FlowSpec, RgbSpec
 from tests.support.direction_videos import SETTINGS, direction_dataset, write_moving_texture
+from tests.support.exported_runs import TRAINED_TOLERANCE
 from tests.support.media import tone
-from tests.support.onnx_flow import classify_flow, flow_input
+from tests.support.onnx_flow import flow_input
+from tests.support.onnx_windows import classify_windows, open_model
 
 pytestmark = [pytest.mark.slow, pytest.mark.in_process]
 
 RGB = RgbSpec(short_side_px=32, codec="raw")
 SMALLER = {"input.scale_px": 24, "input.crop_px": 20, "input.frames": 3}
 SEGMENTS = {"input.frame_sampling": "segments", "input.mel_alignment": "clip"}
-
-TOLERANCE = 1e-3
-"""Of probabilities. The program rounds in other places than gblend, which may move a few pixels by a level."""
 
 
 def write_curve(path, *, rate_hz, seconds=1.3):
@@ -40,12 +37,13 @@ def small_run(folder, settings, **features):
     return gb.fit(data, config, out=folder / "run")
 
 
+@pytest.mark.release
 @pytest.mark.parametrize(
     "settings",
     [
         SMALLER | {"input.frame_step": 2},
-        pytest.param(SMALLER | {"modalities": ["rgb", "flow"]}, marks=pytest.mark.release),
-        pytest.param(SEGMENTS | {"modalities": ["rgb", "flow"]}, marks=pytest.mark.release),
+        SMALLER | {"modalities": ["rgb", "flow"]},
+        SEGMENTS | {"modalities": ["rgb", "flow"]},
     ],
     ids=["flow", "with-frames", "segments"],
 )
@@ -54,15 +52,14 @@ def test_a_program_that_follows_the_metadata_has_the_prediction_at_any_frame_rat
         run.export_onnx(tmp_path / "model.onnx")
         videos = [write_curve(tmp_path / f"{rate_hz}.mkv", rate_hz=rate_hz) for rate_hz in (25, 7.5)]
         predictions = run.predict(videos)
-    session = onnxruntime.InferenceSession(tmp_path / "model.onnx")
-    metadata = {key: json.loads(text) for key, text in session.get_modelmeta().custom_metadata_map.items()}
+    session, metadata = open_model(tmp_path / "model.onnx")
     unscaled = metadata | {"flow_steps": [step.replace("than 0.02", "than 9") for step in metadata["flow_steps"]]}
     for video, prediction in zip(videos, predictions, strict=True):
-        for head in {"flow", "rgb", "fused"} & prediction.outputs.keys():
-            found = classify_flow(session, metadata, video, f"probabilities/{head}")
-            np.testing.assert_allclose(found, prediction.outputs[head], atol=TOLERANCE)
-        without_factor = classify_flow(session, unscaled, video, "probabilities/flow")
-        assert np.abs(without_factor - prediction.outputs["flow"]).max() > 3 * TOLERANCE
+        found = classify_windows(session, metadata, video)
+        for head, expected in prediction.outputs.items():
+            np.testing.assert_allclose(found[head], expected, atol=TRAINED_TOLERANCE)
+        without_factor = classify_windows(session, unscaled, video)["flow"]
+        assert np.abs(without_factor - prediction.outputs["flow"]).max() > 3 * TRAINED_TOLERANCE
 
 
 def test_predict_decodes_the_frames_of_the_fields_that_segments_read(tmp_path):
