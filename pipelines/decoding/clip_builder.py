@@ -46,6 +46,8 @@ MAX_LOST_AUDIO_S = 0.5
 """Audio after the last frame, or a gap in the audio, is noted if it is longer than this.
 Encoders add up to 0.1 s."""
 
+CLIPPED_AUDIO = "float audio far beyond full scale is clipped (scale it to [-1, 1]: divide 16-bit values by 32768)"
+
 MAX_SKIPPING_FPS = 5.0
 """At higher stored frame rates, nearly every source frame is needed to decode the stored frames."""
 
@@ -197,7 +199,12 @@ class ClipBuilder:
             for wanted in reversed(self._audio):
                 excerpts_s = plan_excerpts_s(self._planned_s, total_s=float(wanted.max_duration_s or np.inf))
                 self.audio = AudioJoiner(
-                    start_s=self.start_s, span_s=span_s, rate_hz=wanted.rate_hz, other=self.audio, excerpts_s=excerpts_s
+                    start_s=self.start_s,
+                    span_s=span_s,
+                    rate_hz=wanted.rate_hz,
+                    other=self.audio,
+                    excerpts_s=excerpts_s,
+                    is_float_pcm=file.audio.codec_context.name.startswith("pcm_f"),
                 )
 
     def _selection(self, file: OpenSource) -> Selection | None:
@@ -332,3 +339,5 @@ class ClipBuilder:
             if cancelled_s := self.audio.cancelled_s:
                 what = "audio channels cancel in the mix to mono, because one has inverted polarity"
                 yield ClipNote(what=what, amount=max(cancelled_s, 0.1), unit="s")
+            if self.audio.is_clipped:
+                yield ClipNote(what=CLIPPED_AUDIO)

@@ -35,6 +35,9 @@ CANCELLED_POWER, CANCELLED_FRACTION = 0.2, 0.25
 That is 10 dB below the mix of equal channels. It must hold for `CANCELLED_FRACTION` of the audio, because effects in
 music cancel for moments."""
 
+FAR_BEYOND_FULL_SCALE = 1.5
+"""Float audio that was made from a loud MP3 exceeds 1 by less. Clipping such peaks changes little."""
+
 SAMPLE_TYPES = {"u8": np.uint8, "s16": np.int16, "s32": np.int32, "s64": np.int64, "flt": np.float32, "dbl": np.float64}
 
 EVERY_NTH = 13
@@ -78,8 +81,15 @@ class AudioJoiner:
         rate_hz: int,
         other: "AudioJoiner | None" = None,
         excerpts_s: Sequence[tuple[float, float]] = ((0.0, np.inf),),
+        is_float_pcm: bool = False,
     ) -> None:
-        """Start a clip, of which only ``excerpts_s`` are kept. ``other`` gets the same audio, for another rate."""
+        """Start a clip, of which only ``excerpts_s`` are kept. ``other`` gets the same audio, for another rate.
+
+        With ``is_float_pcm``, samples beyond full scale are the file's own, and not those of a decoder.
+        """
+        self.is_clipped = False  # Whether `join` has cut off such samples far beyond full scale.
+        self._is_float_pcm = is_float_pcm
+        self._source_peak = 0.0  # Of float PCM.
         self._excerpts_s, self._excerpt = excerpts_s, 0
         self._dropped_until_s = 0.0
         self.done = False  # The clip needs no more audio.
@@ -174,6 +184,8 @@ class AudioJoiner:
             return None
         # A damaged AAC packet can decode to NaN or to thousands; intact audio exceeds 1 by a little.
         np.nan_to_num(samples, copy=False, nan=0.0, posinf=0.0, neginf=0.0)
+        # Neither peak is enough: resampling overshoots, and the pieces of the source reach beyond the clip.
+        self.is_clipped = self._source_peak > FAR_BEYOND_FULL_SCALE and peak_of(samples) > FAR_BEYOND_FULL_SCALE
         np.clip(samples, -1.0, 1.0, out=samples)
         return DecodedAudio(samples=samples, start_s=first / self._rate_hz, end_s=last / self._rate_hz)
 
@@ -191,11 +203,24 @@ class AudioJoiner:
             lasts_s = frame.samples / frame.sample_rate
             self._heard_s += lasts_s
             self._cancelled_s += lasts_s if power < CANCELLED_POWER else 0.0
+        if frame is not None and self._is_float_pcm:  # Its channels are interleaved.
+            count = frame.samples * len(frame.layout.channels)
+            source = np.frombuffer(frame.planes[0], SAMPLE_TYPES[frame.format.name], count)
+            self._source_peak = max(self._source_peak, peak_of(source))
         for piece in self._resampler.resample(frame):
             samples: Any = piece.planes[0]  # A buffer, which PyAV's types do not say.
             values = np.frombuffer(samples, np.float32, piece.samples)  # A view: copies would take a tenth of the time.
             self._segments[-1].pieces.append(values)
             self._segments[-1].samples += len(values)
+
+
+def peak_of(samples: np.ndarray) -> float:
+    """Return the largest magnitude of the finite samples.
+
+    >>> peak_of(np.array([0.5, -2.0, np.inf, np.nan]))
+    2.0
+    """
+    return float(np.abs(samples).max(where=np.isfinite(samples), initial=0.0))
 
 
 CHANNELS = (

@@ -80,6 +80,24 @@ def write_media(
     return path
 
 
+def write_float_audio(
+    path: Path, channels: Sequence[np.ndarray], *, codec: str = "pcm_f32le", rate: int = 16_000
+) -> Path:
+    """Write samples as they are, also beyond 1."""
+    path.parent.mkdir(parents=True, exist_ok=True)
+    layout = {1: "mono", 2: "stereo"}.get(len(channels), f"{len(channels)} channels")
+    with av.open(str(path), "w") as container:
+        audio = container.add_stream(codec, rate=rate, layout=layout)
+        if codec == "wavpack":
+            audio.format = "fltp"
+        interleaved = np.stack(channels, axis=1).astype(np.float32).reshape(1, -1)
+        frame = av.AudioFrame.from_ndarray(interleaved, format="flt", layout=layout)
+        frame.sample_rate = rate
+        container.mux(audio.encode(frame))
+        container.mux(audio.encode(None))
+    return path
+
+
 def steady(seconds: float, fps: float = 25.0) -> list[float]:
     """Return the presentation times of frames at a constant rate."""
     return [i / fps for i in range(round(seconds * fps))]
