@@ -31,6 +31,7 @@ from gblend.inference.feature_prediction import clips_of_table
 from gblend.inference.inputs.sources import Source
 from gblend.inference.loaded_model import LoadedModel
 from gblend.inference.prediction import Prediction
+from gblend.inference.unread_audio import UNREAD_AUDIO
 from gblend.pipelines.annotations.notes import LeftOutNote
 from gblend.pipelines.decoding.clip_types import ClipFailure, ClipRequest, DecodeJob, SourceRequest
 from gblend.pipelines.feature_table import FeatureTable
@@ -179,6 +180,8 @@ def evaluate_files(
         raise JobError(f"none of the {len(table)} clips has a known label and a prediction; {max(errors)}".rstrip("; "))
     for note in notes:
         logger.warning(note)
+    if unread := sum("unread-audio" in each.note_kinds for each in predictions):  # The prediction has logged it.
+        notes.append(f"In {unread} clips, {UNREAD_AUDIO}.")
     for text in dict.fromkeys(warning.text for each in expected for warning in each.warnings):
         logging.getLogger(RESULT).warning(text)
 

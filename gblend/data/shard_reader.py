@@ -13,7 +13,7 @@ import numpy as np
 import pyarrow as pa
 
 from gblend.data.clip_index import require_clips, require_file
-from gblend.data.stored_clip import StoredClip, decode_clip_rows
+from gblend.data.stored_clip import AUDIO_SPAN, StoredClip, decode_clip_rows
 from gblend.schemas import DatasetInfo, feature_file
 from gblend.storage.range_file import RangeFile
 from gblend.storage.shard_files import ShardFiles
@@ -80,6 +80,13 @@ class ClipReader:
             else:
                 values[part.start : part.stop] = files[name].read_images(row, part)
         return clip
+
+    def audio_span_s(self, shard: str, row: int, modality: str) -> tuple[float, float]:
+        """Return the start and the end of the audio of a clip that has some. This reads none of its values."""
+        file = self.file(shard, modality)
+        stored = file.entry(row) if isinstance(file, RangeFile) else file.get_batch(row)
+        start_s, end_s = (stored[name][0].as_py() for name in AUDIO_SPAN)
+        return start_s, end_s
 
     def file(self, shard: str, modality: str) -> ClipFile:
         """Return the open file of a modality."""

@@ -7,6 +7,7 @@ file_prediction.py    one file: clip_windows.py embeds it, and clip_prediction.p
 batch_prediction.py   many files on a GPU, in batches that span them; batch_runner.py has the loaders and the thread
 actor_warnings.py     brings the warnings of a cluster's actors to the driver
 muted_audio.py        what becomes of a video whose audio is silent
+unread_audio.py       the note on a file of whose audio the model reads only the start
 video_parts.py        decodes a long video part by part, in one pass, and cuts windows from it
 feature_prediction.py predictions for arrays and tables of features
 prediction.py         the result; formats.py has it as Arrow, CSV and text

@@ -31,19 +31,6 @@ ENDS = (0.0, 1.0)
 
 
 @dataclass(frozen=True, kw_only=True, slots=True)
-class ClipWindows:
-    """The clips whose mean prediction is that of a file."""
-
-    clips: list[StoredClip]
-    views: Views
-    """Windows within each of them, for modalities that the model reads itself."""
-    spec: FeatureSpec
-    """How their frames are encoded."""
-    note: str = ""
-    """Which part of the file they cover, if it was cut."""
-
-
-@dataclass(frozen=True, kw_only=True, slots=True)
 class FileCut:
     """The windows of a long file."""
 
@@ -64,6 +51,20 @@ class FileCut:
 
 def _rounded(time_s: float) -> str:
     return f"{time_s:.3g}" if time_s < 100 else f"{time_s:.0f}"
+
+
+@dataclass(frozen=True, kw_only=True, slots=True)
+class ClipWindows:
+    """The clips whose mean prediction is that of a file."""
+
+    clips: list[StoredClip]
+    views: Views
+    """Windows within each of them, for modalities that the model reads itself."""
+    spec: FeatureSpec
+    """How their frames are encoded."""
+    note: str = ""
+    """Which part of the file they cover, if it was cut."""
+    cut: FileCut | None = None
 
 
 @dataclass(frozen=True, kw_only=True, slots=True)
@@ -214,7 +215,7 @@ def _join(parts: Sequence[ClipWindows], cut: FileCut, views: Views, trained: Tra
 
 def _of_cut(clips: list[StoredClip], cut: FileCut, views: Views, spec: FeatureSpec) -> ClipWindows:
     inner = replace(views, windows_in_time=math.ceil(views.windows_in_time / len(cut.starts_s)))
-    return ClipWindows(clips=clips, views=inner, spec=spec, note=cut.note)
+    return ClipWindows(clips=clips, views=inner, spec=spec, note=cut.note, cut=cut)
 
 
 def spread_starts_s(duration_s: float, *, length_s: float, count: int) -> list[float]:

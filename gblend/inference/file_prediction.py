@@ -22,6 +22,7 @@ from gblend.inference.loaded_model import LoadedModel
 from gblend.inference.muted_audio import audio_notes
 from gblend.inference.needed_modalities import UNRELIABLE, needed_modality_note
 from gblend.inference.prediction import Prediction, prediction_of
+from gblend.inference.unread_audio import UNREAD_AUDIO, unread_audio_note
 from gblend.pipelines.decoding.clip_types import (
     SPARSE_LIMITS,
     ClipFailure,
@@ -43,6 +44,7 @@ NO_SPEECH = "nobody speaks, so the transcript that is classified is empty"
 COUNTED_NOTES = {
     "damaged": "the media are damaged, so the prediction is for the part that could be read",
     "repaired": "decoding has repaired or left out something, which their notes name",
+    "unread-audio": UNREAD_AUDIO,
     "no-speech": NO_SPEECH,
     "silent-audio": "the audio is silent",
     "without-audio": "there is no audio to read, so the other modalities predict",
@@ -177,11 +179,16 @@ def with_progress(
                 bad += 1
             yield prediction
             bar.step(good + bad, total, f"{bad} failed" if bad else "")
-    for kind, text in COUNTED_NOTES.items():
-        if noted[kind]:
-            logger.warning(f"in {noted[kind]} of {good} files {text}")
+    log_note_counts(noted, files=good)
     for lack, count in lacking.items():
         logger.warning(f"{count} of {good} files have no prediction by {lack}")
+
+
+def log_note_counts(noted: Counter[str], *, files: int) -> None:
+    """Log how many of the predicted files have each kind of note."""
+    for kind, text in COUNTED_NOTES.items():
+        if noted[kind]:
+            logger.warning(f"in {noted[kind]} of {files} files {text}")
 
 
 def _predict(file: DecodedSource, model: LoadedModel, views: Views) -> Prediction:
@@ -208,7 +215,9 @@ def describe_prediction(
     of_decoding = {note.kind for clip in clips for note in clip.notes}
     of_audio = audio_notes(clips, model.trained)
     needed = needed_modality_note(windows.clips, model.trained)
-    notes = [decoded.note, file.text_note, *of_audio.values(), needed, windows.note, NO_SPEECH if is_speechless else ""]
+    unread = unread_audio_note(decoded, windows.cut, model.trained)
+    notes = [decoded.note, file.text_note, *of_audio.values(), needed, windows.note, unread]
+    notes.append(NO_SPEECH if is_speechless else "")
     prediction = prediction_of(
         heads,
         model.trained,
@@ -216,6 +225,7 @@ def describe_prediction(
         note="; ".join(filter(None, notes)),
         note_kinds={
             "long-clip": bool(windows.note),
+            "unread-audio": bool(unread),
             "no-speech": is_speechless,
             **dict.fromkeys(of_audio, True),
             "needs-modality": bool(needed),

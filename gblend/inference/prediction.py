@@ -15,7 +15,9 @@ from gblend.schemas.heads import branch_of, head_name, task_key_of
 LONG_CLIP = "longer than the training clips"
 """Start of the note on a clip that was cut into windows."""
 
-NoteKind = Literal["long-clip", "no-speech", "silent-audio", "without-audio", "needs-modality", "damaged", "repaired"]
+NoteKind = Literal[
+    "long-clip", "unread-audio", "no-speech", "silent-audio", "without-audio", "needs-modality", "damaged", "repaired"
+]
 
 
 THRESHOLD = 0.5
@@ -43,9 +45,10 @@ class Prediction:
     note: str = ""
     """What was left out or repaired in decoding, and how a long file was cut."""
     note_kinds: tuple[NoteKind, ...] = ()
-    """What `note` reports, for programs: the clip is longer than the training clips, nobody speaks in it, the audio of
-    a video is silent, a video is predicted without audio, the clip lacks a modality that the fused head needs, the file
-    is truncated or has unusable packets or streams, or decoding has repaired or left out something else."""
+    """What `note` reports, for programs: the clip is longer than the training clips, less than half of its audio is
+    read, nobody speaks in it, the audio of a video is silent, a video is predicted without audio, the clip lacks a
+    modality that the fused head needs, the file is truncated or has unusable packets or streams, or decoding has
+    repaired or left out something else."""
     predict_by: str = ""
     """The head or predictor whose prediction counts."""
     outputs: Mapping[str, np.ndarray] = field(default_factory=dict)

@@ -29,6 +29,7 @@ from gblend.data.split import (
     untrained_note,
 )
 from gblend.data.stored_clip_dataset import StoredClipDataset
+from gblend.data.unread_audio import StartOfAudio, unread_audio_notes
 from gblend.data.wrong_color_notes import wrong_color_notes
 from gblend.errors import InputError
 from gblend.methods import find_method
@@ -83,13 +84,15 @@ def open_evaluation(
     precision: Precision = "fp32",
     *,
     annotations_file: str = "",
+    without: Collection[str] = (),
 ) -> tuple[TrainedNetwork, SplitData]:
     """Load a finished run and open a split for it. Its labels are matched with the run's classes by name.
 
     ``loader`` says how clips are read ahead; None: this process reads them. ``missing="drop"`` leaves out clips that
     lack a modality. ``zero`` keeps them, and each head is scored on the clips that it can predict. ``auto`` selects
     clips as for the run's own scores, or all clips if none has every modality. ``annotations_file`` names former
-    labels and splits of the dataset, in place of its present ones.
+    labels and splits of the dataset, in place of its present ones. The modalities in ``without`` will be hidden from
+    the model, so they need no notes.
     """
     info = read_dataset_info(data)
     if annotations_file:
@@ -137,6 +140,8 @@ def open_evaluation(
         metric = "mAP" if task.kind == "multi" else shown_mean(chosen_metric(finished.config))
         notes += tuple(unscored_class_notes(task, has_clip, metric=metric, split=split))
     notes += tuple(wrong_color_notes(data, info, inputs.modalities))
+    if start := StartOfAudio.of({*trained.model.modalities} - {*without}, config.input, info.features):
+        notes += tuple(unread_audio_notes(start, [opened.clips], data=data, info=info))
     notes += unknown_class_notes(tasks_by_key(info.tasks), inputs.by_key)
     for key, count in trained.result.untrained_classes.items():
         names = trained.result.untrained_class_names.get(key, [f"{count} of them, which the run's report names"])

@@ -39,6 +39,7 @@ from gblend.runs.progress import branch_epochs, network_epochs
 from gblend.runs.repeated_windows import repetition_notes
 from gblend.runs.source_run import describe_start, start_model
 from gblend.runs.tracking.loggers import require_packages
+from gblend.runs.unread_audio import long_audio_notes
 from gblend.runs.unused_settings import RunFacts
 from gblend.schemas.run import CONFIG_FILE, RESULT_FILE, STATE_DIRECTORY
 from gblend.storage.documents import read_object
@@ -205,6 +206,7 @@ def make_plan(
     padding = short_clip_notes(data, config.input, modalities) if unfinished else []
     repeats = repetition_notes([run.spec for run in runs if not run.is_finished], config, loaded, data=data)
     mirrored = [note for name in unfinished for note in mirrored_class_notes(name, config, loaded)]
+    unread = long_audio_notes(unfinished, config.input, loaded)
     of_flow = dict.fromkeys(note for network in networks for note in network.flow_notes)
     return Plan(
         data=data,
@@ -216,7 +218,7 @@ def make_plan(
         clips_bytes=loaded.train.memory_bytes() if isinstance(loaded.train, StoredClipDataset) else 0,
         test=test,
         splits=tuple(loaded.splits),
-        notes=(*loaded.notes, *padding, *repeats, *mirrored, *of_flow, *leaks),
+        notes=(*loaded.notes, *padding, *unread, *repeats, *mirrored, *of_flow, *leaks),
         leaks=tuple(leaks),
         start=start,
         group=group,

@@ -16,6 +16,7 @@ from gblend.runs.make_trainer import RunSetup
 from gblend.runs.mirrored_classes import mirrored_class_notes
 from gblend.runs.run_scores import RunScores
 from gblend.runs.trainer import Trainer
+from gblend.runs.unread_audio import long_audio_notes
 from gblend.schemas import run as files
 from gblend.schemas.heads import FUSED, head_names
 from gblend.schemas.run import MEAN, RunResult
@@ -57,6 +58,7 @@ def finished_result(run: RunSetup, trainer: Trainer | None, scores: RunScores) -
     """Return `describe_run` with the scores, the cost and the notes of a run that has ended."""
     result = describe_run(run, trainer)
     notes = training_leaks(run.sources, run.scored_data, own=run.seen)
+    notes += long_audio_notes([run.spec.method], run.requested.input, run.data)
     if trainer is not None:
         if trainer.train_state.has_diverged:
             notes.insert(0, divergence_note(run.spec.name, epoch=result.epochs, kept_epoch=result.kept_epoch))

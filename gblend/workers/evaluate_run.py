@@ -74,6 +74,7 @@ class EvaluationTask:
             self.missing,
             self.precision,
             annotations_file=self.annotations_file,
+            without=self.without,
         )
 
 

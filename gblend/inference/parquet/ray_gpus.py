@@ -32,11 +32,11 @@ from gblend.inference.actor_warnings import log_warnings
 from gblend.inference.batch_prediction import predict_in_batches
 from gblend.inference.file_decoding import FileDecoder
 from gblend.inference.file_reading import by_file, read_file
-from gblend.inference.formats import prediction_table
 from gblend.inference.inputs.clip_keys import Clip, local_digests
 from gblend.inference.inputs.sources import Source
 from gblend.inference.loaded_model import LoadedModel
 from gblend.inference.parquet.decoding_tasks import plan_tasks
+from gblend.inference.parquet.part_counts import rows_to_count
 from gblend.pipelines.decoding.clip_types import ClipFailure, DecodeJob
 from gblend.pipelines.decoding.subprocess_client import shared_decoder
 from gblend.pipelines.node_expectations import expect_job, expect_media_store
@@ -250,7 +250,7 @@ class PredictClips:
             alone = self._repeating if ray.get(self.attempts.count.remote(name)) else nullcontext()
             with alone, attempt_files(self.attempts, name, sources):
                 predictions = [*predict_in_batches(files, self.model, self.job, views=self.views, catches=True)]
-            table = prediction_table(predictions, self.model.trained.inputs.by_key, rows=numbers)
+            table = rows_to_count(predictions, self.model.trained.inputs.by_key, rows=numbers)
         except Exception as error:  # Such as an encoder that this machine lacks.
             return {**result, "error": f"{_problem(error)} (on {node_name()})"}
         return {**result, "rows": to_bytes(table), "warnings": "\n".join(self._take_warnings())}

@@ -26,7 +26,7 @@ from gblend.data.choose_window import Views
 from gblend.errors import GblendError, JobError
 from gblend.inference.actor_warnings import log_warnings, with_warnings
 from gblend.inference.batch_prediction import predict_on_gpu
-from gblend.inference.file_prediction import predict_files
+from gblend.inference.file_prediction import log_note_counts, predict_files
 from gblend.inference.file_reading import predict_by_download
 from gblend.inference.formats import prediction_table
 from gblend.inference.inputs.clip_keys import Clip, identify_clips, local_digests
@@ -35,6 +35,7 @@ from gblend.inference.loaded_model import LoadedModel
 from gblend.inference.parquet.decoding_tasks import MAX_DOWNLOADS
 from gblend.inference.parquet.directory import PredictionDirectory, count_reasons, write_part
 from gblend.inference.parquet.kept_rows import LIMITS_KEY, keys_metadata, match_parts, update_part
+from gblend.inference.parquet.part_counts import COUNTED_KIND, PartCounts, rows_to_count
 from gblend.inference.prediction import Prediction
 from gblend.pipelines.decoding.clip_types import DecodeJob
 from gblend.pipelines.decoding.downloads import keep_download
@@ -110,13 +111,13 @@ class PartWriter:
 
     def table(self, part: Part, predictions: Sequence[Prediction]) -> pa.Table:
         """Return the rows of a part."""
-        return prediction_table(predictions, self.model.trained.inputs.by_key, rows=part.rows)
+        return rows_to_count(predictions, self.model.trained.inputs.by_key, rows=part.rows)
 
-    def write(self, part: Part, table: pa.Table) -> Counter[str]:
-        """Write the rows of a part, and return the numbers of its failed clips by reason."""
+    def write(self, part: Part, table: pa.Table) -> PartCounts:
+        """Write the rows of a part, and count them."""
         metadata = {LIMITS_KEY: self.limits, **keys_metadata(clip.key for clip in part.clips)}
-        write_part(Store(self.out), part.name, table, metadata)
-        return count_reasons(table)
+        write_part(Store(self.out), part.name, table.drop_columns(COUNTED_KIND), metadata)
+        return PartCounts.of(table)
 
     @property
     def limits(self) -> bytes:
@@ -186,14 +187,19 @@ def write_parts(
         results = _write_from_gpus(todo, writer, accelerator_type)
     else:
         results = _write_in_actors(todo, writer, accelerator_type)
+    predicted = 0
+    noted = Counter[str]()
     with closing(results):
-        for part, reasons in results:
+        for part, counts in results:
             done += len(part.rows)
-            failed.update(reasons)
+            failed.update(counts.failed)
+            predicted += len(part.rows) - counts.failed.total()
+            noted[COUNTED_KIND] += counts.noted
             step_within(0)
             if directory.has_too_many(failed):
                 break
     directory.require_few(failed, restores=failed.total() == done)  # As after a wrong root.
+    log_note_counts(noted, files=predicted)
     kept = [part for part in stored if max(part.positions) >= 0]
     with ThreadPoolExecutor(UPDATES_IN_FLIGHT) as pool:
         list(pool.map(lambda part: update_part(directory, part, clips), [part for part in kept if not part.is_current]))
@@ -246,7 +252,7 @@ def _loses_unnamed(stored: pa.Table, new: pa.Table, *, has_fewer: bool) -> bool:
 
 def _write_here(
     parts: Sequence[Part], writer: PartWriter, step: Step
-) -> Generator[tuple[Part, Counter[str]], None, None]:
+) -> Generator[tuple[Part, PartCounts], None, None]:
     with closing(writer.predict(parts)) as predictions:
         for part in parts:
             of_part = []
@@ -258,25 +264,25 @@ def _write_here(
 
 def _write_from_gpus(
     parts: Sequence[Part], writer: PartWriter, accelerator_type: str | None
-) -> Generator[tuple[Part, Counter[str]], None, None]:
+) -> Generator[tuple[Part, PartCounts], None, None]:
     """Write the rows that the GPUs of a cluster send, several parts at a time, because a store may be slower."""
     from gblend.inference.parquet.ray_gpus import predict_on_cluster  # Only here, because Ray takes a second to load.
 
     clips = [dict(zip(part.rows, part.clips, strict=True)) for part in parts]
-    trained, writing = writer.model.trained, deque[tuple[Part, Future[Counter[str]]]]()
+    trained, writing = writer.model.trained, deque[tuple[Part, Future[PartCounts]]]()
     tables = predict_on_cluster(clips, trained, writer.job, views=writer.views, accelerator_type=accelerator_type)
     with closing(tables), ThreadPoolExecutor(UPDATES_IN_FLIGHT) as pool:
         for at, table in tables:
             writing.append((parts[at], pool.submit(writer.write, parts[at], table)))
             while writing and (len(writing) >= UPDATES_IN_FLIGHT or writing[0][1].done()):
-                part, reasons = writing.popleft()
-                yield part, reasons.result()
-        yield from ((part, reasons.result()) for part, reasons in writing)
+                part, counts = writing.popleft()
+                yield part, counts.result()
+        yield from ((part, counts.result()) for part, counts in writing)
 
 
 def _write_in_actors(
     parts: Sequence[Part], writer: PartWriter, accelerator_type: str | None
-) -> Generator[tuple[Part, Counter[str]], None, None]:
+) -> Generator[tuple[Part, PartCounts], None, None]:
     """Let actors decode, predict and write whole parts: on CPUs, or on GPUs that the decoders need for flow."""
     # Only here, because Ray takes a second to load.
     from gblend.pipelines.ray_rows import count_cpus
@@ -298,7 +304,7 @@ def _write_in_actors(
         for row in log_warnings(results):
             if row["error"]:
                 raise JobError(f"{row['name']} could not be predicted: {row['error']}")
-            yield by_name[row["name"]], Counter(json.loads(row["reasons"]))
+            yield by_name[row["name"]], pickle.loads(row["counts"])
 
 
 class PredictPart:
@@ -309,7 +315,7 @@ class PredictPart:
         cv2.setNumThreads(1)  # Ray assigns the cores.
 
     def __call__(self, row: dict[str, Any]) -> Iterator[dict[str, Any]]:
-        """Write a group of `by_download`, and yield for each part the numbers of its failed clips, or an error."""
+        """Write a group of `by_download`, and yield for each part its `PartCounts`, or an error."""
         from gblend.pipelines.ray_rows import forget_attempts
 
         parts = pickle.loads(row["parts"])
@@ -325,7 +331,7 @@ class PredictPart:
         from gblend.pipelines.ray_rows import attempt_row, require_same_media
         from gblend.process.node_check import node_name
 
-        reasons = Counter[str]()
+        counts = None
         problem = ""
         part = row["part"]
         try:
@@ -335,9 +341,9 @@ class PredictPart:
                     table = self.writer.table(part, [*self.writer.predict([part])])
                     if count_reasons(table):  # The node may have lost a mount meanwhile.
                         require_same_media(self.attempts, media)
-                    reasons = self.writer.write(part, table)
+                    counts = self.writer.write(part, table)
                 except GblendError as error:  # Such as an encoder that this machine lacks.
                     raise JobError(f"{error} (on {node_name()})") from error
         except Exception as error:
             problem = str(error) if isinstance(error, ValueError | GblendError) else f"{type(error).__name__}: {error}"
-        return {"name": part.name, "reasons": json.dumps(reasons), "error": problem}
+        return {"name": part.name, "counts": pickle.dumps(counts), "error": problem}

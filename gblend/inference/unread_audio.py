@@ -1,0 +1,42 @@
+"""The note on a file of whose audio a model reads less than half (`gblend.data.unread_audio`)."""
+
+from dataclasses import replace
+
+from gblend.data.stored_clip import decode_clip_rows
+from gblend.data.unread_audio import AudioRead, StartOfAudio
+from gblend.inference.clip_windows import DecodedWindows, FileCut
+from gblend.pipelines.decoding.clip_types import EncodedClip
+from gblend.runs.trained_network import TrainedNetwork
+
+UNREAD_AUDIO = (
+    "the model reads less than half of the audio, because --input.mel-alignment clip takes only its start; "
+    "`gblend predict --stride-s 1` slides over all of it"
+)
+"""For the line that counts such files."""
+
+
+def unread_audio_note(decoded: EncodedClip | DecodedWindows, cut: FileCut | None, trained: TrainedNetwork) -> str:
+    """Return the note, or an empty text. A model that also reads embeddings may have ``cut`` the file into windows."""
+    start = StartOfAudio.of(trained.model.modalities, trained.config.input, trained.inputs.features)
+    if start is None:
+        return ""
+    if isinstance(decoded, DecodedWindows):
+        read_s = sum(_measure(start, window).read_s for window in decoded.clips)
+        # The audio between the windows was not decoded, so the file stands for it.
+        has_audio = any(window.presence["has_audio"] for window in decoded.clips)
+        audio = AudioRead(read_s=read_s, total_s=decoded.cut.duration_s if has_audio else 0.0)
+    elif cut is not None:
+        audio = _measure(replace(start, length_s=min(start.length_s, cut.length_s)), decoded, cut.starts_s)
+    else:
+        audio = _measure(start, decoded)
+    if not audio.is_less_than_half:
+        return ""
+    return f"only {round(audio.read_s, 2):g} s of its {round(audio.total_s, 2):g} s of audio are read"
+
+
+def _measure(start: StartOfAudio, clip: EncodedClip, starts_s: tuple[float, ...] = (0.0,)) -> AudioRead:
+    stored = decode_clip_rows({str(name): row for name, row in clip.batches.items() if name == start.modality}, {})
+    if not stored.has(start.modality):
+        return AudioRead(read_s=0.0, total_s=0.0)
+    span_s = (stored.audio_start_s, stored.audio_end_s)
+    return start.measure(span_s, duration_s=clip.presence["duration_s"], starts_s=starts_s)

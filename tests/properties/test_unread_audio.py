@@ -1,0 +1,231 @@
+"""A model that reads only the start of the audio says so for exactly the clips of which it reads less than half."""
+
+import random
+import re
+import shutil
+from dataclasses import dataclass
+
+import fsspec
+import pytest
+from torch import nn
+
+import gblend as gb
+from gblend.data.dataset_summary import noted_clips, summarize_dataset
+from gblend.inference.formats import prediction_rows
+from gblend.pipelines.decoding.clip_builder import CLIPPED_AUDIO
+from gblend.process.logs import redirect_log
+from gblend.runs.unread_audio import long_audio_notes
+from gblend.schemas.features import RgbSpec, WaveformSpec
+from tests.support.cases import case_seed
+from tests.support.media import gray_level, steady, tone, write_float_audio, write_media
+
+pytestmark = [pytest.mark.slow, pytest.mark.in_process]
+
+READ_S = 0.5
+EXCERPTS_S = 2
+COUNT = re.compile(r"[Ii]n (\d+) of (\d+) (?:clips|files).* reads less than half")
+
+CONFIG = gb.recipes.small_cpu().with_settings(
+    {
+        "modalities": ["rgb", "logmel"],
+        "missing": "zero",
+        "epochs": 1,
+        "min_epoch_steps": 0,
+        "batch_size": 4,
+        "precise_bn_iters": 0,
+        "blend.refit_epochs": 0,
+        "input": {"frames": 1, "scale_px": 8, "crop_px": 8, "mel_alignment": "clip", "mel_frames": round(100 * READ_S)},
+    }
+)
+
+
+def reading(*modalities):
+    encoders = {name: f"{__name__}:Mean" for name in modalities if name != "look"}
+    return CONFIG.with_settings({"modalities": modalities, "model.encoders": encoders})
+
+
+class Mean(nn.Linear):
+    """An encoder of any modality."""
+
+    output_dim = 2
+
+    def __init__(self, channels):
+        super().__init__(channels, self.output_dim)
+
+    def forward(self, values):
+        return super().forward(values.flatten(2).mean(dim=2))
+
+
+@dataclass(frozen=True, kw_only=True)
+class Clip:
+    video_s: float | None = None
+    start_s: float = 0.0
+    audio_s: float = 0.0
+
+    @property
+    def read_s(self):
+        return min(self.audio_s, max(0.0, READ_S - self.start_s))
+
+    @property
+    def is_noted(self):
+        return self.read_s < self.audio_s / 2
+
+
+def draw_clip(rng):
+    """No length is near twice `READ_S`, where the rounding of time stamps would decide."""
+    start_s = rng.choice([0.0, 0.0, 0.2, 1.2])
+    audio_s = rng.choice([0.2, 0.4, 0.8, 1.4, 2.4])
+    if rng.random() < 0.3:
+        return Clip(audio_s=audio_s)
+    return Clip(video_s=start_s + audio_s + rng.choice([0.0, 2.0]), start_s=start_s, audio_s=audio_s)
+
+
+RNG = random.Random(case_seed())
+CLIPS = {f"train/{'ab'[at % 2]}/{at}.mkv": draw_clip(RNG) for at in range(12)} | {
+    "test/a/long.mkv": Clip(audio_s=6.0),
+    "test/a/half.mkv": Clip(audio_s=2 * READ_S),
+    "test/a/no-audio.mkv": Clip(video_s=3.0),
+    "test/b/short-audio.mkv": Clip(video_s=1.8, audio_s=0.6),
+    "test/b/late-audio.mkv": Clip(video_s=1.0, start_s=0.4, audio_s=0.6),
+}
+
+
+def counts_in(lines):
+    return [(int(found[1]), int(found[2])) for line in lines if (found := COUNT.search(line))]
+
+
+def count_noted(prefix=""):
+    return sum(clip.is_noted for name, clip in CLIPS.items() if name.startswith(prefix))
+
+
+@pytest.fixture(scope="module")
+def videos(tmp_path_factory):
+    root = tmp_path_factory.mktemp("unread") / "videos"
+    for at, (name, clip) in enumerate(CLIPS.items()):
+        write_media(
+            root / name,
+            pts_s=clip.video_s and steady(clip.video_s),
+            image=lambda frame, at=at: gray_level(at + frame, height=16, width=16),
+            waveform=tone(300 + 10 * at, seconds=clip.audio_s) if clip.audio_s else None,
+            audio_start_s=clip.start_s,
+        )
+    return root
+
+
+@pytest.fixture(scope="module")
+def data(videos):
+    return gb.preprocess(
+        gb.Manifest.from_folder(videos, val=0.0),
+        out=videos.parent / "data",
+        modalities=("rgb", "logmel", "waveform"),
+        rgb=RgbSpec(fps=5.0, short_side_px=16),
+        waveform=WaveformSpec(max_duration_s=EXCERPTS_S),
+        max_cpus=1,
+    ).path
+
+
+@pytest.fixture(scope="module")
+def trained(data, videos):
+    lines = []
+    with redirect_log(lines.append):
+        run = gb.fit(data, reading("rgb", "logmel"), out=videos.parent / "run")
+    with run:
+        yield run, lines
+
+
+def test_a_prediction_tells_how_much_was_read_and_the_csv_keeps_its_columns(trained, videos, lines):
+    predictions = trained[0].predict([videos / name for name in CLIPS], views=1)
+    for prediction, clip in zip(predictions, CLIPS.values(), strict=True):
+        found = re.search(r"only (\S+) s of its (\S+) s of audio are read", prediction.note)
+        assert bool(found) == ("unread-audio" in prediction.note_kinds) == clip.is_noted
+        if found:
+            assert [*map(float, found.groups())] == pytest.approx([clip.read_s, clip.audio_s], abs=0.011)
+    assert counts_in(lines) == [(count_noted(), len(CLIPS))]
+    assert prediction_rows(predictions)[0] == ["file", "class", "a", "b", "error"]
+
+
+def test_a_directory_of_predictions_counts_them_and_keeps_its_columns(trained, videos, tmp_path, lines):
+    table = trained[0].write_predictions(videos / "test", out=tmp_path / "predictions", views=1).to_arrow()
+    assert counts_in(lines) == [(2, 5)]
+    assert table.column_names[-3:] == ["reason", "note", "probabilities"]
+
+
+def test_training_counts_the_clips_once_and_keeps_the_note_with_the_run(trained, data, lines):
+    run, logged = trained
+    gb.fit(data, reading("rgb", "logmel"), out=run.path)
+    assert counts_in(logged) == counts_in(lines) == [(count_noted(), len(CLIPS) - 1)]
+
+
+def test_an_evaluation_counts_them_once_unless_it_hides_the_audio(trained, data, videos, tmp_path, lines):
+    run = trained[0]
+    run.evaluate(data, views=1)
+    assert counts_in(lines) == [(2, 4)]
+    run.evaluate(data, views=1, without=["logmel"])
+    on_files = run.evaluate(videos / "test", views=1, images=False, out=tmp_path / "scores.json")
+    assert counts_in(lines) == [(2, 4), (2, 5)]
+    assert "In 2 clips, the model reads less than half" in (tmp_path / on_files.report).read_text()
+
+
+def test_excerpts_are_measured_against_the_clip(data, videos, tmp_path, lines):
+    config = reading("waveform").with_settings({"input.mel_frames": 1000})
+    with gb.fit(data, config, out=tmp_path) as run:
+        (long, half) = run.predict([videos / "test/a/long.mkv", videos / "test/a/half.mkv"])
+    assert long.note.endswith("only 2 s of its 6 s of audio are read")
+    assert "unread-audio" not in half.note_kinds
+    assert any("takes only 2 s" in line and "raise --waveform.max-duration-s" in line for line in lines)
+
+
+def test_a_model_that_also_reads_embeddings_counts_the_start_of_each_window(data, videos, tmp_path):
+    dataset = gb.Dataset(shutil.copytree(data, tmp_path / "data"))
+    dataset.embed("tests.support.tiny_encoder:TinyEncoder", name="look")
+    long = write_media(tmp_path / "long.mkv", pts_s=steady(20), waveform=tone(300, seconds=20))
+    notes = []
+    for modalities in (["logmel", "look"], ["look"]):
+        with gb.fit(dataset, reading(*modalities), out=tmp_path / modalities[0]) as run:
+            notes.append(run.predict([long], views=2)[0].note)
+    window_s = min(READ_S, float(re.search(r"2 windows of (\S+) s", notes[1])[1]))
+    assert notes[0] == f"{notes[1]}; only {2 * window_s:g} s of its 20 s of audio are read"
+
+
+@pytest.mark.parametrize(
+    ("method", "changes"),
+    [
+        ("uni:rgb", {}),
+        ("equal", {"modalities": ["rgb"]}),
+        ("equal", {"modalities": ["logmel"], "input.mel_alignment": "exact"}),
+        ("equal", {"modalities": ["logmel"], "input.mel_alignment": "stretch"}),
+        ("equal", {"input.mel_frames": 1000}),
+    ],
+)
+def test_other_runs_get_no_note(data, method, changes):
+    config = CONFIG.with_settings(changes)
+    assert long_audio_notes([method], config.input, gb.load_run_data(data, config)) == []
+
+
+@pytest.mark.parametrize("modality", ["logmel", "waveform"])
+def test_a_store_gives_the_same_count(data, modality):
+    fsspec.filesystem("memory").put(f"{data}/", f"/unread-{modality}/", recursive=True)
+    config = CONFIG.with_settings({"modalities": [modality]})
+    local, remote = (
+        long_audio_notes(["equal", f"uni:{modality}"], config.input, gb.load_run_data(path, config))
+        for path in (data, f"memory://unread-{modality}")
+    )
+    assert len(local) == 1
+    assert remote == local
+
+
+def test_a_sliding_window_reads_all_and_gets_no_note(trained, videos, lines):
+    (found,) = trained[0].detect_events([videos / "test/a/long.mkv"], stride_s=0.5)
+    assert found.notes == ("no video",)
+    assert not counts_in(lines)
+
+
+def test_clipped_float_audio_is_noted_in_the_ledger_and_the_prediction_and_is_no_damage(trained, tmp_path):
+    for label in "ab":
+        file = write_float_audio(tmp_path / f"sounds/train/{label}/loud.wav", [tone(440, seconds=0.4, peak=6000.0)])
+    (prediction,) = predictions = trained[0].predict([file])
+    assert (CLIPPED_AUDIO in prediction.note, "damaged" in prediction.note_kinds) == (True, False)
+    assert "note" not in prediction_rows(predictions)[0]
+    manifest = gb.Manifest.from_folder(tmp_path / "sounds", val=0.0, test=0.0)
+    data = gb.preprocess(manifest, out=tmp_path / "data", modalities=("logmel",), max_cpus=1)
+    assert f"{CLIPPED_AUDIO} in 2 clips" in noted_clips(summarize_dataset(data.path))
