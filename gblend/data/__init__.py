@@ -17,6 +17,14 @@ The path of one clip from its shard to a batch:
             crops.py                its frames and flow fields
         batch_slots.py              hands the batch of a loader process to its worker
 
+Augmentation is drawn in one place, and applied in others:
+
+    choose_window.py                draws it into a `Window`: position, scale, crop (resized_crop.py), flip and masks
+    crops.py                        applies scale, crop and flip to frames and flow
+    inputs.py                       applies the masks to the log-mel, and then the user's transforms (transforms.py)
+    training/mixup.py               draws and applies mixup, which needs a whole batch
+
+``unread_audio.py`` counts the clips of which a window has only the start.
 ``stream_loader.py`` makes batches of clips that are in no dataset, for `gblend predict`.
 ``folds.py`` draws the folds of a cross-validation. `gblend.runs` describes the path from a batch to a step.
 """
