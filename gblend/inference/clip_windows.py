@@ -77,7 +77,7 @@ class DecodedWindows:
     @property
     def note(self) -> str:
         """What is damaged or missing. The last window may end after the file."""
-        counts = Counter(str(note) for clip in self.clips for note in clip.notes if note.kind != "cut-at-end")
+        counts = Counter(str(note) for clip in self.clips for note in clip.notes_for_model if note.kind != "cut-at-end")
         return "; ".join(
             note + f" in {count} of the windows" * (count < len(self.clips)) for note, count in counts.items()
         )

@@ -216,7 +216,8 @@ def describe_prediction(
     of_audio = audio_notes(clips, model.trained)
     needed = needed_modality_note(windows.clips, model.trained)
     unread = unread_audio_note(decoded, windows.cut, model.trained)
-    notes = [decoded.note, file.text_note, *of_audio.values(), needed, windows.note, unread]
+    decoding = map(str, decoded.notes_for_model) if isinstance(decoded, EncodedClip) else [decoded.note]
+    notes = [*decoding, file.text_note, *of_audio.values(), needed, windows.note, unread]
     notes.append(NO_SPEECH if is_speechless else "")
     prediction = prediction_of(
         heads,

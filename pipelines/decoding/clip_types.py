@@ -186,6 +186,12 @@ class EncodedClip:
         """The notes as one line."""
         return "; ".join(map(str, self.notes)) or None
 
+    @property
+    def notes_for_model(self) -> Notes:
+        """The notes for a prediction. A model that reads only audio does not miss the video of an audio file."""
+        has_all = self.presence["has_audio"] and self.batches.keys().isdisjoint(("rgb", "flow"))
+        return tuple(note for note in self.notes if not (has_all and note.kind == "no-stream"))
+
 
 @dataclass(frozen=True, kw_only=True, slots=True)
 class ClipFailure:

@@ -170,8 +170,7 @@ def test_excerpts_are_measured_against_the_clip(data, videos, tmp_path, lines):
     config = reading("waveform").with_settings({"input.mel_frames": 1000})
     with gb.fit(data, config, out=tmp_path) as run:
         (long, half) = run.predict([videos / "test/a/long.mkv", videos / "test/a/half.mkv"])
-    assert long.note.endswith("only 2 s of its 6 s of audio are read")
-    assert "unread-audio" not in half.note_kinds
+    assert (long.note, half.note) == ("only 2 s of its 6 s of audio are read", "")
     assert any("takes only 2 s" in line and "raise --waveform.max-duration-s" in line for line in lines)
 
 
