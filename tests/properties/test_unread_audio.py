@@ -170,6 +170,8 @@ def test_excerpts_are_measured_against_the_clip(data, videos, tmp_path, lines):
     config = reading("waveform").with_settings({"input.mel_frames": 1000})
     with gb.fit(data, config, out=tmp_path) as run:
         (long, half) = run.predict([videos / "test/a/long.mkv", videos / "test/a/half.mkv"])
+        (events,) = run.detect_events([videos / "test/a/half.mkv"], stride_s=0.5)
+    assert events.notes == ("no video",)  # Only a prediction leaves it out for a model of audio alone.
     assert (long.note, half.note) == ("only 2 s of its 6 s of audio are read", "")
     assert any("takes only 2 s" in line and "raise --waveform.max-duration-s" in line for line in lines)
 
