@@ -10,7 +10,7 @@ from gblend.runs.trained_network import TrainedNetwork
 
 UNREAD_AUDIO = (
     "the model reads less than half of the audio, because --input.mel-alignment clip takes only its start; "
-    "`gblend predict --stride-s 1` slides over all of it"
+    "`gblend predict --stride-s` slides a window over the file"
 )
 """For the line that counts such files."""
 

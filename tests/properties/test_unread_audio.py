@@ -141,6 +141,7 @@ def test_a_prediction_tells_how_much_was_read_and_the_csv_keeps_its_columns(trai
         if found:
             assert [*map(float, found.groups())] == pytest.approx([clip.read_s, clip.audio_s], abs=0.011)
     assert counts_in(lines) == [(count_noted(), len(CLIPS))]
+    assert any("`gblend predict --stride-s` slides a window" in line for line in lines)  # A stride of 1 s skips half.
     assert prediction_rows(predictions)[0] == ["file", "class", "a", "b", "error"]
 
 
