@@ -51,14 +51,14 @@ def notes_on(runs: Sequence[FinishedRun]) -> tuple[str, ...]:
             if note.startswith(names):
                 renamed = note.replace(title, f"{result.method} seed {result.seed}", 1)
                 # A title comes before a colon, and a name is the subject of its sentence.
-                lead = "such as" if note.startswith(f"{title}:") else "the same has happened. For example,"
+                lead = "In {}, such as" if note.startswith(f"{title}:") else "{} have a note like this one:"
                 alike.setdefault(re.sub(varying, "", note), []).append((result.method, lead, renamed))
             else:
                 alike[note] = [(result.method, "", note)]
     notes = []
     for shared in alike.values():
-        _, lead, note = shared[0]
-        notes.append(f"In {_count_runs([method for method, *_ in shared])}, {lead} {note}" if len(shared) > 1 else note)
+        (_, lead, note), *others = shared
+        notes.append(f"{lead.format(_count_runs([method for method, *_ in shared]))} {note}" if others else note)
     of_models = notes_on_model(runs, scored=(run.result for run in runs))
     return (*notes, *_rule_notes(runs), *of_models, *class_coverage_notes(runs))
 

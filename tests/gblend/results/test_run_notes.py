@@ -67,7 +67,7 @@ def test_a_note_whose_subject_is_its_run_stays_a_sentence_for_several_runs():
     notes = [divergence_note(f"{each.result.method}-s0", epoch=at + 1, kept_epoch=None) for at, each in enumerate(runs)]
     noted = [replace(each, result=replace(each.result, notes=(note,))) for each, note in zip(runs, notes, strict=True)]
     assert notes_on(noted[:1])[0] == notes[0]
-    assert notes_on(noted)[0] == f"In 2 runs (naive, equal), the same has happened. For example, {notes[0]}"
+    assert notes_on(noted)[0] == f"2 runs (naive, equal) have a note like this one: {notes[0]}"
 
 
 def test_a_run_that_kept_an_epoch_before_its_losses_diverged_is_of_use():
