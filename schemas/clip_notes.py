@@ -4,10 +4,21 @@ from dataclasses import dataclass
 from typing import Literal
 
 ClipNoteKind = Literal[
-    "no-stream", "other-tracks", "damaged-packets", "breaks-off", "lost-stream", "cut-at-end", "audio-file", "other"
+    "no-stream",
+    "other-tracks",
+    "damaged-packets",
+    "breaks-off",
+    "lost-stream",
+    "cut-at-end",
+    "audio-file",
+    "clipped-audio",
+    "other",
 ]
 """``breaks-off``: the file is truncated. ``lost-stream``: the file has video or audio that cannot be used.
-``cut-at-end``: the span goes on after the file's end. ``other``: no code tells these notes apart."""
+``cut-at-end``: the span goes on after the file's end. ``clipped-audio``: float samples lie far beyond full scale.
+``other``: no code tells these notes apart."""
+
+CLIPPED_AUDIO = "float audio far beyond full scale is clipped (scale it to [-1, 1]: divide 16-bit values by 32768)"
 
 
 @dataclass(frozen=True, kw_only=True, slots=True)

@@ -35,6 +35,7 @@ from gblend.pipelines.decoding.errors import TooLongError
 from gblend.pipelines.features.flow import resolve_flow_spec
 from gblend.process.progress import progress
 from gblend.runs.trained_network import TrainedNetwork
+from gblend.schemas.clip_notes import CLIPPED_AUDIO
 
 logger = logging.getLogger(__name__)
 
@@ -43,6 +44,7 @@ LIMITS = DecodeLimits()
 NO_SPEECH = "nobody speaks, so the transcript that is classified is empty"
 COUNTED_NOTES = {
     "damaged": "the media are damaged, so the prediction is for the part that could be read",
+    "clipped-audio": CLIPPED_AUDIO,
     "repaired": "decoding has repaired or left out something, which their notes name",
     "unread-audio": UNREAD_AUDIO,
     "no-speech": NO_SPEECH,
@@ -231,6 +233,7 @@ def describe_prediction(
             **dict.fromkeys(of_audio, True),
             "needs-modality": bool(needed),
             "damaged": not of_decoding.isdisjoint({"breaks-off", "damaged-packets", "lost-stream"}),
+            "clipped-audio": "clipped-audio" in of_decoding,
             "repaired": "other" in of_decoding,
         },
         duration_s=decoded.presence["duration_s"] if isinstance(decoded, EncodedClip) else decoded.cut.duration_s,

@@ -16,7 +16,15 @@ LONG_CLIP = "longer than the training clips"
 """Start of the note on a clip that was cut into windows."""
 
 NoteKind = Literal[
-    "long-clip", "unread-audio", "no-speech", "silent-audio", "without-audio", "needs-modality", "damaged", "repaired"
+    "long-clip",
+    "unread-audio",
+    "no-speech",
+    "silent-audio",
+    "without-audio",
+    "needs-modality",
+    "damaged",
+    "clipped-audio",
+    "repaired",
 ]
 
 
@@ -47,8 +55,8 @@ class Prediction:
     note_kinds: tuple[NoteKind, ...] = ()
     """What `note` reports, for programs: the clip is longer than the training clips, less than half of its audio is
     read, nobody speaks in it, the audio of a video is silent, a video is predicted without audio, the clip lacks a
-    modality that the fused head needs, the file is truncated or has unusable packets or streams, or decoding has
-    repaired or left out something else."""
+    modality that the fused head needs, the file is truncated or has unusable packets or streams, its float audio is
+    clipped, or decoding has repaired or left out something else."""
     predict_by: str = ""
     """The head or predictor whose prediction counts."""
     outputs: Mapping[str, np.ndarray] = field(default_factory=dict)

@@ -23,6 +23,9 @@ _RELEASED_MEDIA = ("audio", "video", "sound", "picture")
 _RELEASED_KINDS: dict[str, ClipNoteKind] = {
     "the file cannot be read to its end": "breaks-off",
     "clip cut, because the file ends before it": "cut-at-end",
+    # A later note. It is listed so that its ledgers need no column `NOTES`.
+    "float audio far beyond full scale is clipped "
+    "(scale it to [-1, 1]: divide 16-bit values by 32768)": "clipped-audio",
     **{f"no {medium}": "no-stream" for medium in _RELEASED_MEDIA},
     **{f"other {medium} tracks left out": "other-tracks" for medium in _RELEASED_MEDIA},
 }

@@ -18,7 +18,7 @@ from gblend.pipelines.decoding.scaler import Scaler
 from gblend.pipelines.decoding.stored_shape import stored_before
 from gblend.pipelines.decoding.timestamps import OnScreen
 from gblend.schemas.bursts import plan_bursts, plan_excerpts_s
-from gblend.schemas.clip_notes import ClipNote, Notes
+from gblend.schemas.clip_notes import CLIPPED_AUDIO, ClipNote, Notes
 from gblend.schemas.features import RgbSpec
 
 
@@ -45,8 +45,6 @@ class DecodedClip:
 MAX_LOST_AUDIO_S = 0.5
 """Audio after the last frame, or a gap in the audio, is noted if it is longer than this.
 Encoders add up to 0.1 s."""
-
-CLIPPED_AUDIO = "float audio far beyond full scale is clipped (scale it to [-1, 1]: divide 16-bit values by 32768)"
 
 MAX_SKIPPING_FPS = 5.0
 """At higher stored frame rates, nearly every source frame is needed to decode the stored frames."""
@@ -340,4 +338,4 @@ class ClipBuilder:
                 what = "audio channels cancel in the mix to mono, because one has inverted polarity"
                 yield ClipNote(what=what, amount=max(cancelled_s, 0.1), unit="s")
             if self.audio.is_clipped:
-                yield ClipNote(what=CLIPPED_AUDIO)
+                yield ClipNote(kind="clipped-audio", what=CLIPPED_AUDIO)

@@ -12,10 +12,12 @@ from torch import nn
 import gblend as gb
 from gblend.data.dataset_summary import noted_clips, summarize_dataset
 from gblend.inference.formats import prediction_rows
-from gblend.pipelines.decoding.clip_builder import CLIPPED_AUDIO
 from gblend.process.logs import redirect_log
 from gblend.runs.unread_audio import long_audio_notes
+from gblend.schemas.clip_notes import CLIPPED_AUDIO
 from gblend.schemas.features import RgbSpec, WaveformSpec
+from gblend.schemas.tables import NOTES
+from gblend.storage.dataset_files import read_ledger
 from tests.support.cases import case_seed
 from tests.support.media import gray_level, steady, tone, write_float_audio, write_media
 
@@ -222,12 +224,16 @@ def test_a_sliding_window_reads_all_and_gets_no_note(trained, videos, lines):
     assert not counts_in(lines)
 
 
-def test_clipped_float_audio_is_noted_in_the_ledger_and_the_prediction_and_is_no_damage(trained, tmp_path):
+def test_clipped_float_audio_is_noted_in_the_ledger_and_the_prediction_and_is_no_damage(trained, tmp_path, lines):
     for label in "ab":
         file = write_float_audio(tmp_path / f"sounds/train/{label}/loud.wav", [tone(440, seconds=0.4, peak=6000.0)])
     (prediction,) = predictions = trained[0].predict([file])
     assert (CLIPPED_AUDIO in prediction.note, "damaged" in prediction.note_kinds) == (True, False)
     assert "note" not in prediction_rows(predictions)[0]
+    trained[0].write_predictions(tmp_path / "sounds", out=tmp_path / "predictions", views=1)
+    counted = [line for line in lines if CLIPPED_AUDIO in line or "repaired" in line]
+    assert counted == [f"in {count} of {count} files {CLIPPED_AUDIO}" for count in (1, 2)]
     manifest = gb.Manifest.from_folder(tmp_path / "sounds", val=0.0, test=0.0)
     data = gb.preprocess(manifest, out=tmp_path / "data", modalities=("logmel",), max_cpus=1)
     assert f"{CLIPPED_AUDIO} in 2 clips" in noted_clips(summarize_dataset(data.path))
+    assert NOTES not in read_ledger(data.path).column_names  # Earlier releases can continue the dataset.

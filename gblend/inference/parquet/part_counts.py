@@ -1,6 +1,6 @@
-"""What the driver learns of a part that any process has predicted: its failed clips, and those with unread audio.
+"""What the driver learns of a part that any process has predicted: its failed clips, and those with notes on audio.
 
-A part stores only the text of a note. So until it is written, its rows have a further column for that kind of note.
+A part stores only the text of a note. So until it is written, its rows have a column for each counted kind of note.
 """
 
 from collections import Counter
@@ -14,8 +14,8 @@ from gblend.inference.parquet.directory import count_reasons
 from gblend.inference.prediction import NoteKind, Prediction
 from gblend.schemas import Task
 
-COUNTED_KIND: NoteKind = "unread-audio"
-"""Also the name of the column."""
+COUNTED_KINDS: tuple[NoteKind, ...] = ("unread-audio", "clipped-audio")
+"""Also the names of the columns."""
 
 
 @dataclass(frozen=True, kw_only=True, slots=True)
@@ -24,16 +24,20 @@ class PartCounts:
 
     failed: Counter[str]
     """By reason."""
-    noted: int
-    """Those with a prediction, and a note of `COUNTED_KIND`."""
+    noted: Counter[str]
+    """Those with a prediction and a note, for each of `COUNTED_KINDS`."""
 
     @classmethod
     def of(cls, table: pa.Table) -> "PartCounts":
         """Count the rows of `rows_to_count`."""
-        return cls(failed=count_reasons(table), noted=table[COUNTED_KIND].to_pylist().count(True))
+        noted = Counter[str]({kind: table[kind].to_pylist().count(True) for kind in COUNTED_KINDS})
+        return cls(failed=count_reasons(table), noted=noted)
 
 
 def rows_to_count(predictions: Sequence[Prediction], tasks: Mapping[str, Task], *, rows: Sequence[int]) -> pa.Table:
-    """Return `prediction_table` with the column `COUNTED_KIND`."""
-    is_noted = [each.error is None and COUNTED_KIND in each.note_kinds for each in predictions]
-    return prediction_table(predictions, tasks, rows=rows).append_column(COUNTED_KIND, pa.array(is_noted, pa.bool_()))
+    """Return `prediction_table` with the columns `COUNTED_KINDS`."""
+    table = prediction_table(predictions, tasks, rows=rows)
+    for kind in COUNTED_KINDS:
+        is_noted = [each.error is None and kind in each.note_kinds for each in predictions]
+        table = table.append_column(kind, pa.array(is_noted, pa.bool_()))
+    return table

@@ -35,7 +35,7 @@ from gblend.inference.loaded_model import LoadedModel
 from gblend.inference.parquet.decoding_tasks import MAX_DOWNLOADS
 from gblend.inference.parquet.directory import PredictionDirectory, count_reasons, write_part
 from gblend.inference.parquet.kept_rows import LIMITS_KEY, keys_metadata, match_parts, update_part
-from gblend.inference.parquet.part_counts import COUNTED_KIND, PartCounts, rows_to_count
+from gblend.inference.parquet.part_counts import COUNTED_KINDS, PartCounts, rows_to_count
 from gblend.inference.prediction import Prediction
 from gblend.pipelines.decoding.clip_types import DecodeJob
 from gblend.pipelines.decoding.downloads import keep_download
@@ -116,7 +116,7 @@ class PartWriter:
     def write(self, part: Part, table: pa.Table) -> PartCounts:
         """Write the rows of a part, and count them."""
         metadata = {LIMITS_KEY: self.limits, **keys_metadata(clip.key for clip in part.clips)}
-        write_part(Store(self.out), part.name, table.drop_columns(COUNTED_KIND), metadata)
+        write_part(Store(self.out), part.name, table.drop_columns([*COUNTED_KINDS]), metadata)
         return PartCounts.of(table)
 
     @property
@@ -194,7 +194,7 @@ def write_parts(
             done += len(part.rows)
             failed.update(counts.failed)
             predicted += len(part.rows) - counts.failed.total()
-            noted[COUNTED_KIND] += counts.noted
+            noted.update(counts.noted)
             step_within(0)
             if directory.has_too_many(failed):
                 break

@@ -4,10 +4,10 @@ import av
 import numpy as np
 import pytest
 
-from gblend.pipelines.decoding.clip_builder import CLIPPED_AUDIO
 from gblend.pipelines.decoding.clip_types import ClipRequest
 from gblend.pipelines.decoding.decode_frames import decode_clips
 from gblend.schemas import RgbSpec
+from gblend.schemas.clip_notes import CLIPPED_AUDIO
 from tests.support.media import tone, write_float_audio
 
 TONE = tone(440, seconds=1, peak=1.0)
@@ -40,7 +40,7 @@ def is_noted(clip):
 )
 def test_it_is_noted_as_a_repair_and_still_clipped(name, codec, channels, rate, tmp_path):
     clip = decode(write_float_audio(tmp_path / name, channels, codec=codec, rate=rate))
-    assert [(note.what, note.kind) for note in clip.notes] == [(CLIPPED_AUDIO, "other")]
+    assert [(note.what, note.kind) for note in clip.notes] == [(CLIPPED_AUDIO, "clipped-audio")]
     assert np.abs(clip.audio.samples).max() == 1.0
 
 
