@@ -71,6 +71,8 @@ class RunData:
     """Per split, number of clips left out because no task has a label for them."""
     notes: tuple[str, ...] = ()
     """Notes for the user about the clips that are used, as sentences."""
+    audio_notes: Mapping[str, tuple[str, ...]] = field(default_factory=dict)
+    """Notes on unread audio, for the methods whose plan has counted the clips. Other runs count them at their end."""
     probe_part: Sequence[int] | None = None
     """Positions in ``train`` of the clips that short probes train on; they include ``train_slice``. None: all clips."""
     class_counts: Mapping[str, Sequence[int]] | None = None

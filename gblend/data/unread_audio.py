@@ -12,6 +12,9 @@ import math
 from collections import defaultdict
 from collections.abc import Collection, Iterable, Sequence
 from dataclasses import dataclass
+from functools import lru_cache, partial
+
+import numpy as np
 
 from gblend.config import InputConfig
 from gblend.data.choose_window import audio_length_s
@@ -83,18 +86,25 @@ class StartOfAudio:
         return AudioRead(read_s=read_s, total_s=total_s)
 
 
-def unread_audio_notes(start: StartOfAudio, parts: Iterable[ClipIndex], *, data: str, info: DatasetInfo) -> list[str]:
+def unread_audio_notes(
+    start: StartOfAudio, parts: Iterable[ClipIndex], *, files: ShardFiles, info: DatasetInfo
+) -> list[str]:
     """Return a note that counts the stored clips of which less than half of the audio is read, if there are any.
 
-    A clip counts once, also if it is in several ``parts``.
+    A clip counts once, also if it is in several ``parts``. Only the shards have the length of each clip, so a process
+    reads their tables of clips, but each only once.
     """
     rows_by_shard = defaultdict[str, set[int]](set)
     for part in parts:
         with_audio = part.take(part.present[start.modality])
         for shard, row in zip(with_audio.shards, with_audio.rows.tolist(), strict=True):
             rows_by_shard[shard].add(row)
-    reader = ClipReader(ShardFiles.by_checked_ranges(data), info, (start.modality,))
-    unread = sum(reader.files.map(lambda each: _count_unread(start, reader, *each), rows_by_shard.items()))
+    checksum = info.index or files.modality_checksums(info, [start.modality]).get(start.modality)
+    masks = _scanned_shards(start, files.data, checksum) if checksum else {}
+    new = [shard for shard in rows_by_shard if shard not in masks]
+    reader = ClipReader(files, info, (start.modality,))
+    masks.update(zip(new, files.map(partial(_scan_shard, start, reader), new), strict=True))
+    unread = sum(int(masks[shard][list(rows)].sum()) for shard, rows in rows_by_shard.items())
     if not unread:
         return []
     flag = "--waveform.max-duration-s" if start.length_s == start.excerpts_s else "--input.mel-frames"
@@ -105,11 +115,19 @@ def unread_audio_notes(start: StartOfAudio, parts: Iterable[ClipIndex], *, data:
     ]
 
 
-def _count_unread(start: StartOfAudio, reader: ClipReader, shard: str, rows: Iterable[int]) -> int:
+@lru_cache(maxsize=8)
+def _scanned_shards(start: StartOfAudio, data: str, checksum: str) -> dict[str, np.ndarray]:
+    """Return the results of `_scan_shard` so far, to which the caller adds. ``checksum`` changes with the audio."""
+    return {}
+
+
+def _scan_shard(start: StartOfAudio, reader: ClipReader, shard: str) -> np.ndarray:
+    """Return the mask of the clips of a shard of which less than half of the audio is read."""
     clips = reader.files.read_table(shard, CLIPS_FILE)
-    durations_s = clips["duration_s"].to_pylist()
-    return sum(
-        start.measure(reader.audio_span_s(shard, row, start.modality), duration_s=durations_s[row]).is_less_than_half
-        for row in rows
-        if not start.covers(durations_s[row])  # So the features of a dataset of short clips are not opened.
-    )
+    has_audio = clips["has_audio"].to_pylist()
+    is_unread = np.zeros(len(clips), dtype=bool)
+    for row, duration_s in enumerate(clips["duration_s"].to_pylist()):
+        if has_audio[row] and not start.covers(duration_s):  # So the features of short clips are not opened.
+            span_s = reader.audio_span_s(shard, row, start.modality)
+            is_unread[row] = start.measure(span_s, duration_s=duration_s).is_less_than_half
+    return is_unread

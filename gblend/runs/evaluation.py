@@ -85,6 +85,7 @@ def open_evaluation(
     *,
     annotations_file: str = "",
     without: Collection[str] = (),
+    counts_unread_audio: bool = True,
 ) -> tuple[TrainedNetwork, SplitData]:
     """Load a finished run and open a split for it. Its labels are matched with the run's classes by name.
 
@@ -92,7 +93,7 @@ def open_evaluation(
     lack a modality. ``zero`` keeps them, and each head is scored on the clips that it can predict. ``auto`` selects
     clips as for the run's own scores, or all clips if none has every modality. ``annotations_file`` names former
     labels and splits of the dataset, in place of its present ones. The modalities in ``without`` will be hidden from
-    the model, so they need no notes.
+    the model, so they need no notes. ``counts_unread_audio`` may read every shard of the split.
     """
     info = read_dataset_info(data)
     if annotations_file:
@@ -140,14 +141,15 @@ def open_evaluation(
         metric = "mAP" if task.kind == "multi" else shown_mean(chosen_metric(finished.config))
         notes += tuple(unscored_class_notes(task, has_clip, metric=metric, split=split))
     notes += tuple(wrong_color_notes(data, info, inputs.modalities))
-    if start := StartOfAudio.of({*trained.model.modalities} - {*without}, config.input, info.features):
-        notes += tuple(unread_audio_notes(start, [opened.clips], data=data, info=info))
+    cache = None if loader is None else loader.cache
+    files = ShardFiles.for_reading(data, info, inputs.modalities, cache, opened.clips.shards.counts())
+    start = StartOfAudio.of({*trained.model.modalities} - {*without}, config.input, info.features)
+    if start and counts_unread_audio:
+        notes += tuple(unread_audio_notes(start, [opened.clips], files=files, info=info))
     notes += unknown_class_notes(tasks_by_key(info.tasks), inputs.by_key)
     for key, count in trained.result.untrained_classes.items():
         names = trained.result.untrained_class_names.get(key, [f"{count} of them, which the run's report names"])
         notes += (untrained_note(inputs.by_key[key], names),)
-    cache = None if loader is None else loader.cache
-    files = ShardFiles.for_reading(data, info, inputs.modalities, cache, opened.clips.shards.counts())
     clips = StoredClipDataset(
         opened.clips,
         ClipReader(files, info, inputs.modalities),

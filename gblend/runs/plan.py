@@ -93,6 +93,8 @@ class Plan:
     """Notes for the user about the clips (`gblend.data.run_data.RunData.notes`)."""
     leaks: tuple[str, ...] = ()
     """The subset of ``notes`` that counts clips that a source run has trained on."""
+    audio_notes: Mapping[str, tuple[str, ...]] = field(default_factory=dict)
+    """The subset of ``notes`` on unread audio, by method, so that workers need not count the clips again."""
     start: str = ""
     """A log line on the parts that the runs load from ``config.init``."""
     label: str = ""
@@ -206,7 +208,8 @@ def make_plan(
     padding = short_clip_notes(data, config.input, modalities) if unfinished else []
     repeats = repetition_notes([run.spec for run in runs if not run.is_finished], config, loaded, data=data)
     mirrored = [note for name in unfinished for note in mirrored_class_notes(name, config, loaded)]
-    unread = long_audio_notes(unfinished, config.input, loaded)
+    audio_notes = {name: long_audio_notes(name, config.input, loaded) for name in dict.fromkeys(unfinished)}
+    unread = dict.fromkeys(note for notes in audio_notes.values() for note in notes)
     of_flow = dict.fromkeys(note for network in networks for note in network.flow_notes)
     return Plan(
         data=data,
@@ -220,6 +223,7 @@ def make_plan(
         splits=tuple(loaded.splits),
         notes=(*loaded.notes, *padding, *unread, *repeats, *mirrored, *of_flow, *leaks),
         leaks=tuple(leaks),
+        audio_notes=audio_notes,
         start=start,
         group=group,
         clips=ClipCounts.of(loaded),

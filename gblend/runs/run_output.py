@@ -58,7 +58,8 @@ def finished_result(run: RunSetup, trainer: Trainer | None, scores: RunScores) -
     """Return `describe_run` with the scores, the cost and the notes of a run that has ended."""
     result = describe_run(run, trainer)
     notes = training_leaks(run.sources, run.scored_data, own=run.seen)
-    notes += long_audio_notes([run.spec.method], run.requested.input, run.data)
+    planned = run.data.audio_notes.get(run.spec.method)
+    notes += long_audio_notes(run.spec.method, run.requested.input, run.data) if planned is None else planned
     if trainer is not None:
         if trainer.train_state.has_diverged:
             notes.insert(0, divergence_note(run.spec.name, epoch=result.epochs, kept_epoch=result.kept_epoch))

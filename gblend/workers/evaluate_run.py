@@ -59,11 +59,13 @@ class EvaluationTask:
 
     def work(self, process: WorkerProcess) -> SplitScores:
         """Score the run, on all processes of a worker together."""
-        trained, data = self.open(process.loader_settings)
+        trained, data = self.open(process.loader_settings, counts_unread_audio=False)  # The driver has the notes.
         trained.to(process.device)
         return evaluate(trained, data, without=self.without, clips_out=self.clips_out, report=process.report)
 
-    def open(self, loader: LoaderSettings | None) -> tuple[TrainedNetwork, SplitData]:
+    def open(
+        self, loader: LoaderSettings | None, *, counts_unread_audio: bool = True
+    ) -> tuple[TrainedNetwork, SplitData]:
         """Load the run and open the split (`gblend.runs.evaluation.open_evaluation`)."""
         return open_evaluation(
             self.run,
@@ -75,6 +77,7 @@ class EvaluationTask:
             self.precision,
             annotations_file=self.annotations_file,
             without=self.without,
+            counts_unread_audio=counts_unread_audio,
         )
 
 
@@ -113,7 +116,8 @@ class Evaluator:
         with progress("evaluate", "clips", total=len(opened.clips.index)) as bar:
             try:
                 if process is None:
-                    return self._worker_with(replace(compute, parallel_runs=1), storage=storage).run(task, bar.report)
+                    worker = self._worker_with(replace(compute, parallel_runs=1), storage=storage)
+                    return replace(worker.run(task, bar.report), notes=opened.notes)
                 threads = max(1, int(compute.cpus_per_worker))
                 with compute_threads(torch_threads=threads, opencv_threads=threads):
                     trained.to(process.device)

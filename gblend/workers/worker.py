@@ -22,7 +22,7 @@ import ctypes
 import logging
 import traceback
 from collections.abc import Callable, Mapping
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from typing import Any, Protocol, runtime_checkable
 
 import cv2
@@ -118,7 +118,8 @@ class WorkerProcess:
 
     def _open_clips(self, plan: Plan) -> RunData:
         data = load_run_data(plan.data, plan.config, self.loader_settings)
-        data = data if plan.test == "scored" else without_test(data, plan.data)
+        # The plan's notes count test clips too, so runs without that split make their own.
+        data = replace(data, audio_notes=plan.audio_notes) if plan.test == "scored" else without_test(data, plan.data)
         if self.compute.ingest == "ray":
             from gblend.workers.ray_loader import feed_from_ray  # Only here, because importing Ray takes a second.
 

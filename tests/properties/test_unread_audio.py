@@ -3,21 +3,29 @@
 import random
 import re
 import shutil
-from dataclasses import dataclass
+from collections import Counter
+from dataclasses import dataclass, replace
+from pathlib import Path
 
 import fsspec
 import pytest
 from torch import nn
 
 import gblend as gb
+from gblend.data import clip_lengths, unread_audio
+from gblend.data.choose_window import CENTRAL
 from gblend.data.dataset_summary import noted_clips, summarize_dataset
 from gblend.inference.formats import prediction_rows
 from gblend.process.logs import redirect_log
+from gblend.runs.finished_runs import read_run
 from gblend.runs.unread_audio import long_audio_notes
 from gblend.schemas.clip_notes import CLIPPED_AUDIO
 from gblend.schemas.features import RgbSpec, WaveformSpec
 from gblend.schemas.tables import NOTES
-from gblend.storage.dataset_files import read_ledger
+from gblend.storage.dataset_files import read_dataset_info, read_ledger
+from gblend.storage.shard_files import ShardFiles
+from gblend.workers.evaluate_run import EvaluationTask
+from gblend.workers.worker import WorkerProcess
 from tests.support.cases import case_seed
 from tests.support.media import gray_level, steady, tone, write_float_audio, write_media
 
@@ -203,7 +211,7 @@ def test_a_model_that_also_reads_embeddings_counts_the_start_of_each_window(data
 )
 def test_other_runs_get_no_note(data, method, changes):
     config = CONFIG.with_settings(changes)
-    assert long_audio_notes([method], config.input, gb.load_run_data(data, config)) == []
+    assert long_audio_notes(method, config.input, gb.load_run_data(data, config)) == ()
 
 
 @pytest.mark.parametrize("modality", ["logmel", "waveform"])
@@ -211,11 +219,59 @@ def test_a_store_gives_the_same_count(data, modality):
     fsspec.filesystem("memory").put(f"{data}/", f"/unread-{modality}/", recursive=True)
     config = CONFIG.with_settings({"modalities": [modality]})
     local, remote = (
-        long_audio_notes(["equal", f"uni:{modality}"], config.input, gb.load_run_data(path, config))
+        long_audio_notes(f"uni:{modality}", config.input, gb.load_run_data(path, config))
         for path in (data, f"memory://unread-{modality}")
     )
     assert len(local) == 1
     assert remote == local
+
+
+@pytest.fixture
+def unseen(data, tmp_path):
+    """A dataset of which this process has read nothing."""
+    return str(shutil.copytree(data, tmp_path / "unseen"))
+
+
+@pytest.fixture
+def reads(monkeypatch):
+    """How often the lengths of the clips were read, by shard."""
+    counts = Counter()
+
+    def count(owner, name):
+        read = getattr(owner, name)
+
+        def counting(files, shard, file):
+            counts[shard] += 1
+            return read(files, shard, file)
+
+        monkeypatch.setattr(owner, name, counting)
+
+    count(ShardFiles, "read_table")
+    count(clip_lengths, "read_shard_table")
+    return counts
+
+
+@pytest.mark.parametrize("has_index", [True, False])
+def test_a_process_scans_each_shard_once(unseen, reads, has_index):
+    if not has_index:
+        path = Path(unseen, "dataset.json")
+        path.write_text(replace(read_dataset_info(unseen), index="").dumps())
+    opened = [gb.load_run_data(unseen, CONFIG) for _ in range(2)]
+    first = long_audio_notes("equal", CONFIG.input, opened[0])
+    reads.clear()
+    assert long_audio_notes("uni:logmel", CONFIG.input, opened[1]) == first != ()
+    assert not reads
+
+
+def test_workers_leave_the_scan_to_the_driver(unseen, reads, monkeypatch, tmp_path):
+    monkeypatch.setattr(unread_audio, "_scanned_shards", lambda *_: {})  # As if each step had its own process.
+    run = gb.fit(unseen, reading("logmel"), out=tmp_path / "run")
+    assert set(reads.values()) == {2}  # The sample of the plan, and the scan.
+    assert counts_in(read_run(run.path).result.notes) == [(count_noted(), len(CLIPS) - 1)]
+    reads.clear()
+    task = EvaluationTask(run=run.path, data=unseen, split="test", views=CENTRAL)
+    task.work(WorkerProcess.alone(gb.ComputeConfig(in_process=True), sharers=1))
+    assert not reads
 
 
 def test_a_sliding_window_reads_all_and_gets_no_note(trained, videos, lines):
