@@ -4,8 +4,8 @@ from dataclasses import asdict
 
 from gblend.demo import keypad
 from gblend.demo.check_jobs import CheckSize
-from gblend.demo.check_verdict import count_correct, evidence_text, find_faults, stored_hardware
-from gblend.demo.keypad_jobs import read_summary, read_trained_runs
+from gblend.demo.check_verdict import count_correct, evidence_text, find_faults, stored_hardware, training_loss_nats
+from gblend.demo.keypad_jobs import read_models, read_summary
 from gblend.demo.ray_jobs import arguments, command_text
 from gblend.errors import InputError, JobError
 from gblend.inference.parquet.directory import SUCCESS_FILE, read_parts
@@ -14,6 +14,7 @@ from gblend.jobs.demo_steps import generate_keypad, stage
 from gblend.jobs.terminal import Result, echo
 from gblend.schemas.layout import DONE_FILE
 from gblend.schemas.run import REPORT_FILE, RESULT_FILE
+from gblend.search.trial_files import load_trials
 from gblend.storage.files import Store
 from gblend.storage.job_log import save_log
 from gblend.storage.outputs import claim_output
@@ -64,12 +65,16 @@ def report_check(root: str, *, has_run: bool) -> Result:
     paths = {name: f"{root}/{name}" for name in ("comparison", "search")}
     paths["predictions"] = f"{root}/predictions.parquet"
     summary = read_summary(root)
-    hardware = stored_hardware(read_trained_runs(root))
+    runs = read_models(root, winner_trial=summary.winner_trial)
+    hardware = stored_hardware(runs.values())
+    losses_nats = {model: training_loss_nats(run) for model, run in runs.items()}
     counts = {"correct_clips": count_correct(read_parts(paths["predictions"])), "test_clips": keypad.CLIPS["test"]}
     echo(f"\n{summary.table()}\n\n{evidence_text(hardware, **counts)}")
+    failed_trials = [trial.number for trial in load_trials(paths["search"]) if trial.state == "failed"]
+    has_run = has_run or bool(failed_trials)  # Every start tries them again.
     caveat = "" if has_run else f" {NOTHING_CHECKED}"
     check = "check" if has_run else "stored check"
-    if faults := find_faults(summary.accuracies, **counts):
+    if faults := find_faults(summary.accuracies, losses_nats, failed_trials=failed_trials, **counts):
         raise JobError(f"the {check} has failed: {'; '.join(faults)}. The logs and reports are in {root}.{caveat}")
     return Result(
         path=f"{paths['search']}/{REPORT_FILE}",

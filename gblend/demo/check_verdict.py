@@ -1,6 +1,6 @@
 """Whether the check of a cluster has passed, by the scores and the predictions that the keypad demo has stored."""
 
-from collections.abc import Iterable, Sequence
+from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import asdict, dataclass
 
 import pyarrow as pa
@@ -12,6 +12,10 @@ from gblend.runs.finished_runs import FinishedRun
 LIMITS = Accuracies(frames=0.6, naive=0.45, equal=0.55, online=0.65, winner=0.65)
 """The test accuracy from which a model has learned: its lowest score in seven draws of the videos, minus at least 0.2
 (docs/clusters.md). Guessing scores 0.1. The order of the models is no condition, because one seed can change it."""
+
+MAX_TRAINING_LOSS_NATS = 0.4
+"""A model that has learned fits its training clips: on CPUs, its loss there is below 0.1. If one of two workers gets
+wrong labels, it is above 0.8, although the test accuracies keep their limits."""
 
 TOLERATED_CLIPS = 5
 """By so many correct clips, the written predictions may differ from the winner's score. On CPUs they differ by none,
@@ -55,20 +59,39 @@ def stored_hardware(runs: Iterable[FinishedRun]) -> list[Hardware]:
     return [*dict.fromkeys(kinds)]
 
 
+def training_loss_nats(run: FinishedRun) -> float:
+    """Return the loss of the fused or only head on training clips, after the last epoch."""
+    return run.history[-1].train[run.result.primary].loss_nats
+
+
 def count_correct(predictions: pa.Table) -> int:
     """Count the rows whose label is the name of their video's folder. A row with an error has no label."""
     rows = predictions.select(["file", "label"]).to_pylist()
     return sum(row["label"] == row["file"].split("/")[-2] for row in rows)
 
 
-def find_faults(accuracies: Accuracies, *, correct_clips: int, test_clips: int) -> list[str]:
+def find_faults(
+    accuracies: Accuracies,
+    training_losses_nats: Mapping[str, float],
+    *,
+    failed_trials: Iterable[int],
+    correct_clips: int,
+    test_clips: int,
+) -> list[str]:
     """Return why a check has failed; nothing if it has passed. ``correct_clips`` counts the written predictions."""
     limits = asdict(LIMITS)
-    faults = [
-        f"{NAMES[model]} has not learned (test accuracy {decimal(score)}, needs {limits[model]})"
-        for model, score in asdict(accuracies).items()
-        if not score >= limits[model]  # Also if it is NaN.
-    ]
+    # A search goes on without a failed trial, whose cause may be the cluster.
+    faults = [f"trial {number} has failed, and the same command tries it again" for number in failed_trials]
+    for model, score in asdict(accuracies).items():
+        loss_nats = training_losses_nats[model]
+        # Negated, so that NaN fails.
+        if not score >= limits[model]:
+            faults.append(f"{NAMES[model]} has not learned (test accuracy {decimal(score)}, needs {limits[model]})")
+        elif not loss_nats <= MAX_TRAINING_LOSS_NATS:
+            faults.append(
+                f"{NAMES[model]} has not learned its training clips (loss {loss_nats:.2f}, allowed "
+                f"{MAX_TRAINING_LOSS_NATS})"
+            )
     if abs(correct_clips - accuracies.winner * test_clips) > TOLERATED_CLIPS + 0.5:  # The product is rounded.
         faults.append(
             f"the written predictions are correct for {correct_clips} of {test_clips} clips, but the winner's score "

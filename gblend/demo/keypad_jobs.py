@@ -8,14 +8,13 @@ from gblend.demo.ray_jobs import WORKERS
 from gblend.errors import JobError
 from gblend.methods import label_of_row
 from gblend.results.text_format import aligned, decimal
-from gblend.runs.finished_runs import FinishedRun, read_runs
-from gblend.search.choice import has_run, read_trial_run
+from gblend.runs.finished_runs import FinishedRun, read_run, read_runs
 from gblend.search.final_comparison import UNSEARCHED, WINNER
 from gblend.search.point_text import with_point
 from gblend.search.race import RECIPE_TRIAL
 from gblend.search.sampling import Point
 from gblend.search.stored_models import compare_models
-from gblend.search.trial_files import load_trials
+from gblend.search.trial_files import RUN_DIRECTORY, load_trials, trial_directory
 from gblend.search.trial_results import Trial
 from gblend.search.winner import read_selection
 from gblend.storage.documents import read_json
@@ -134,10 +133,17 @@ def is_of_earlier_demo(out: Path) -> bool:
     return path.exists() and not read_json(str(path)).get("model", {}).get("encoders")
 
 
-def read_trained_runs(out: str) -> list[FinishedRun]:
-    """Read the runs of the comparison, and those of the finished trials."""
-    trials = [trial for trial in load_trials(f"{out}/search") if trial.state == "finished" and has_run(trial)]
-    return [*_read_baselines(out), *(read_trial_run(trial, row=f"trial {trial.number}") for trial in trials)]
+def read_models(out: str, *, winner_trial: int) -> dict[str, FinishedRun]:
+    """Read the run of each model, by its name in `Accuracies`."""
+    baselines = {run.result.method: run for run in _read_baselines(out)}
+    trials = {"online": RECIPE_TRIAL, "winner": winner_trial}
+    directories = {model: trial_directory(f"{out}/search", number) for model, number in trials.items()}
+    return {
+        "frames": baselines["uni:rgb"],
+        "naive": baselines["naive"],
+        "equal": baselines["equal"],
+        **{model: read_run(f"{directory}/{RUN_DIRECTORY}") for model, directory in directories.items()},
+    }
 
 
 def _read_baselines(out: str) -> list[FinishedRun]:

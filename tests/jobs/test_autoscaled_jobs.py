@@ -8,6 +8,7 @@ import pytest
 
 import gblend as gb
 from benchmarks.shared.job import make_manifest
+from gblend.demo.check_jobs import CheckSize
 from gblend.inference.parquet.directory import read_parts
 from tests.jobs.test_tune_result import FEATURES, LABELS
 from tests.support import counted_gpus, slow_steps
@@ -47,11 +48,11 @@ def inputs(tmp_path_factory):
 
 @pytest.fixture
 def predict(inputs, tmp_path, monkeypatch):
-    def run(types, **times_s):
+    def run(types, *more_flags, **times_s):
         monkeypatch.setenv(slow_steps.FOLDER, str(tmp_path))
         slow_steps.pause(tmp_path, **times_s)
         flags = f"predict --run {inputs}/run {inputs}/new --out {tmp_path}/rows.parquet --clips 1 --device cuda"
-        started, _ = run_on_new_cluster([*slow_steps.COMMAND, *flags.split()], types)
+        started, _ = run_on_new_cluster([*slow_steps.COMMAND, *flags.split(), *more_flags], types)
         assert read_parts(f"{tmp_path}/rows.parquet")["label"].is_valid().to_pylist() == [True] * CLIPS
         return started
 
@@ -68,6 +69,14 @@ def test_slow_decoding_adds_cpu_machines_and_no_gpu_machine(predict, tmp_path, m
 def test_a_slow_model_adds_a_gpu_machine(predict, tmp_path):
     started = predict(node_types(cpus=3, gpus=2), decoding_s=0, model_s=1.5)
     assert started["gpu"] == slow_steps.used_nodes(tmp_path, "model")["gpu"] == 2
+
+
+def test_the_check_of_a_cluster_predicts_on_no_more_gpu_machines_than_have_trained(predict, tmp_path):
+    """Its model is fast, but a first batch on a real GPU may be as slow as this one."""
+    *_, command = CheckSize(flag="gpus", count=1).commands()
+    limit = command.partition("--device cuda")[2].split()
+    started = predict(node_types(cpus=3, gpus=2), *limit, decoding_s=0, model_s=1.5)
+    assert started["gpu"] == slow_steps.used_nodes(tmp_path, "model")["gpu"] == 1
 
 
 def test_an_elastic_run_above_the_limit_trains_on_all_gpus_that_the_cluster_may_have(tmp_path):

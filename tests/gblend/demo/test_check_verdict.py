@@ -16,9 +16,12 @@ from tests.support.paths import ROOT
 GOOD = Accuracies(frames=0.85, naive=0.79, equal=0.82, online=0.9, winner=0.9)
 
 
-def faults_of(accuracies, *, correct_clips=None):
+def faults_of(accuracies, *, correct_clips=None, failed_trials=(), **losses_nats):
     correct_clips = round(300 * accuracies.winner) if correct_clips is None else correct_clips
-    return find_faults(accuracies, correct_clips=correct_clips, test_clips=300)
+    losses_nats = dict.fromkeys(Accuracies.__slots__, 0.1) | losses_nats
+    return find_faults(
+        accuracies, losses_nats, failed_trials=failed_trials, correct_clips=correct_clips, test_clips=300
+    )
 
 
 def test_the_draws_of_the_tutorial_pass_with_a_wide_margin():
@@ -42,6 +45,18 @@ def test_one_model_that_has_not_learned_fails_the_check(model, name, score):
     (fault,) = faults_of(replace(GOOD, **{model: score}))
     assert name in fault
     assert "has not learned" in fault
+
+
+@pytest.mark.parametrize("loss_nats", [0.8, math.nan])
+@pytest.mark.parametrize("model", Accuracies.__slots__)
+def test_a_model_that_does_not_fit_its_training_clips_fails_the_check(model, loss_nats):
+    """So does training in which one of two workers gets wrong labels."""
+    (fault,) = faults_of(GOOD, **{model: loss_nats})
+    assert f"has not learned its training clips (loss {loss_nats:.2f}, allowed 0.4)" in fault
+
+
+def test_a_failed_trial_fails_the_check_although_the_search_has_a_winner():
+    assert faults_of(GOOD, failed_trials=[1]) == ["trial 1 has failed, and the same command tries it again"]
 
 
 def test_a_winner_that_guesses_fails_the_check_although_its_predictions_match():

@@ -21,6 +21,7 @@ OTHER_MEANINGS = {
     "gblend/search/sampling.py": {"linear"},  # A scale.
     "jobs/demo.py": {*BUILT_IN, "uni:rgb", "uni:flow", "uni:logmel"},  # It names its methods, as a user would.
     "gblend/demo/keypad_jobs.py": {"uni:rgb", "naive", "equal", "online"},  # Likewise.
+    "gblend/demo/check_verdict.py": {"naive", "equal", "online"},  # The fields of its scores.
 }
 
 
