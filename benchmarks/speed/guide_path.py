@@ -6,6 +6,9 @@ with `COPIES` of each video and a job with one. Then all readers take turns at t
 reads log-mel. From S3, the time is that of the worker and its two loader processes, with the copy that pins a batch,
 and without the server. Each ratio is the median over the rounds.
 
+The rows with flow have the flags of that guide's section on flow, and read frames, flow and log-mel. A further table
+has the size of a clip, and what JPEG does to its flow (`benchmarks.speed.stored_flow`).
+
 The table in docs/benchmarks.md is from nine videos of 240 to 360 px, cut to 10 s: the samples of MMAction2 (3), decord
 (1), Synchformer (3) and video_features (2). The other readers crop before they resize, as gblend does. A loader writes
 each window into shared memory, and the worker copies the batch once, into pinned memory. Of the 9.0 ms for a window
@@ -34,11 +37,14 @@ from benchmarks.shared.object_store import object_store
 from benchmarks.shared.processes import run_measured
 from benchmarks.shared.table import table
 from benchmarks.speed.peer_readers import CROP_PX, FRAMES, PEERS, Reader, draw_windows, write_mp4
+from benchmarks.speed.stored_flow import storage_table
 from gblend.storage.h264 import H264Decoder
 
 RELEASE, RELEASE_COMMIT = "0.6.0", "709d3596"
 
-FLAGS = ("--modalities", "rgb", "logmel", "--rgb.fps=15", "--rgb.short-side-px=256", "--rgb.codec=h264")
+FRAME_FLAGS = ("--rgb.fps=15", "--rgb.short-side-px=256", "--rgb.codec=h264")
+FLAGS = ("--modalities", "rgb", "logmel", *FRAME_FLAGS)
+FLOW_FLAGS = ("--modalities", "rgb", "flow", "logmel", *FRAME_FLAGS, "--flow.downscale=2")
 
 COPIES, MIN_CLIPS, LATENCY_S, PREPROCESS_ROUNDS = 5, 6, 0.05, 3
 
@@ -70,18 +76,31 @@ def copy_videos(videos: Sequence[Path], work: Path) -> dict[int, Path]:
     }
 
 
-def preprocess(root: str, manifests: Mapping[int, Path], out: Path, _seed: int) -> float:
+def run_job(root: str, flags: Sequence[str], manifest: Path, out: Path) -> float:
+    """Preprocess with the code of a checkout, and return the CPU seconds."""
+    work = manifest.parent
+    shutil.rmtree(out, ignore_errors=True)
+    command = preprocess_command(manifest, work / "videos", out, *flags, clips_per_shard=10)
+    usage = run_measured(command, env=environment(root=root), cwd=root, log=work / "log")
+    if usage.status:
+        sys.exit(f"preprocess failed: {tail(work / 'log')}")
+    return usage.cpu_s
+
+
+def preprocess(root: str, flags: Sequence[str], manifests: Mapping[int, Path], out: Path, _seed: int) -> float:
     """Run the job of a checkout on both manifests. The larger dataset stays in ``out``."""
-    cpu_s, work = [], out.parents[1]
-    for manifest in manifests.values():
-        shutil.rmtree(out, ignore_errors=True)
-        command = preprocess_command(manifest, work / "videos", out, *FLAGS, clips_per_shard=10)
-        usage = run_measured(command, env=environment(root=root), cwd=root, log=work / "log")
-        if usage.status:
-            sys.exit(f"preprocess failed: {tail(work / 'log')}")
-        cpu_s.append(usage.cpu_s)
+    cpu_s = [run_job(root, flags, manifest, out) for manifest in manifests.values()]
     few, many = manifests
     return (cpu_s[1] - cpu_s[0]) / (many - few)
+
+
+def compare_stored_flow(manifest: Path) -> str:
+    """Return the table of the ways to store flow."""
+    options = {"JPEG 95, the default": (), "JPEG 80": ("--flow.jpeg-quality=80",), "raw": ("--flow.codec=raw",)}
+    datasets = {name: manifest.parent / f"flow-{at}" for at, name in enumerate(options)}
+    for name, flags in options.items():
+        run_job(ROOT, (*FLOW_FLAGS, *flags), manifest, datasets[name])
+    return storage_table(datasets, raw=datasets["raw"])
 
 
 def stored_packets(data: Path, count: int) -> list[list[bytes]]:
@@ -154,12 +173,13 @@ def measure(work: str, rows: Sequence[Row], seeds: Sequence[int]) -> tuple[list[
 
 
 def compare_guide_path(videos: Sequence[Path], work: Path, *, rounds: int) -> tuple[str, bool]:
-    """Return the table, and whether all limits hold."""
+    """Return the tables, and whether all limits hold."""
     former, manifests = extract_release(RELEASE, RELEASE_COMMIT, work / "release"), copy_videos(videos, work)
-    old, new = work / "bucket/old", work / "bucket/new"
+    old, new, with_flow = (work / "bucket" / name for name in ("old", "new", "flow"))
     jobs = [
-        Row(name=RELEASE, timer=partial(preprocess, former, manifests, old)),
-        Row(name="gblend", timer=partial(preprocess, ROOT, manifests, new), min_speed=1.3),
+        Row(name=RELEASE, timer=partial(preprocess, former, FLAGS, manifests, old)),
+        Row(name="gblend", timer=partial(preprocess, ROOT, FLAGS, manifests, new), min_speed=1.3),
+        Row(name="gblend, with flow", timer=partial(preprocess, ROOT, FLOW_FLAGS, manifests, with_flow)),
     ]
     results = [measure("preprocess a clip", jobs, range(min(rounds, PREPROCESS_ROUNDS)))]
     old_clips, new_clips = (stored_packets(data, len(videos)) for data in (old, new))
@@ -173,6 +193,7 @@ def compare_guide_path(videos: Sequence[Path], work: Path, *, rounds: int) -> tu
                 Row(name=RELEASE, timer=local(former, str(old))),
                 Row(name=f"gblend, a dataset of {RELEASE}", timer=local(ROOT, str(old)), min_speed=1.3),
                 Row(name="gblend, a new dataset", timer=local(ROOT, str(new)), min_speed=1.8),
+                Row(name="gblend, with flow", timer=local(ROOT, str(with_flow))),
                 Row(name=f"decoding alone, packets of {RELEASE}", timer=partial(decode_alone, old_clips)),
                 Row(name="decoding alone, the new packets", timer=partial(decode_alone, new_clips)),
                 *peer_rows(videos, new_clips, work),
@@ -180,6 +201,7 @@ def compare_guide_path(videos: Sequence[Path], work: Path, *, rounds: int) -> tu
             "a window from S3": [
                 Row(name=RELEASE, timer=remote(former, "s3://bucket/old")),
                 Row(name="gblend, a new dataset", timer=remote(ROOT, "s3://bucket/new"), min_speed=2.0),
+                Row(name="gblend, with flow", timer=remote(ROOT, "s3://bucket/flow")),
             ],
         }
         for row in (row for rows in groups.values() for row in rows):
@@ -187,4 +209,5 @@ def compare_guide_path(videos: Sequence[Path], work: Path, *, rounds: int) -> tu
         results += [measure(name, rows, range(1, 1 + rounds)) for name, rows in groups.items()]
     lines = [line for lines, _ in results for line in lines]
     headers = ["work", "by", "CPU ms", f"speed over {RELEASE}", "at least"]
-    return table(headers, lines), all(holds for _, holds in results)
+    text = f"{table(headers, lines)}\n\n{compare_stored_flow(manifests[min(manifests)])}"
+    return text, all(holds for _, holds in results)

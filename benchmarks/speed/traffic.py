@@ -7,7 +7,7 @@ its kernels do. Caches are ignored, because the tensors that matter have 100 MB 
 the time of launches, of collectives, or of waiting for the GPU.
 
 For 8 clips, the traffic equals that of a plain loop. A measurement of losses moves 29 GB, and the transfer of a batch
-0.27 GB.
+0.27 GB. The second table has what optical flow adds to a step.
 """
 
 import argparse
@@ -26,6 +26,7 @@ from torch.utils._python_dispatch import TorchDispatchMode
 from torch.utils._pytree import tree_leaves
 
 from benchmarks.shared.table import table
+from benchmarks.speed.flops import training_flops
 from gblend.data.batches import Batch
 from gblend.data.inputs import to_inputs
 from gblend.data.randomness import Randomness
@@ -42,6 +43,8 @@ from gblend.training.train_state import Learner
 
 CLIPS, WORKERS, MAX_RATIO = 8, 8, 1.2
 META, CONFIG, SPEC = torch.device("meta"), paper_r3d50(), FeatureSpec()
+WITHOUT_FLOW = ("rgb", "logmel")
+WITH_FLOW = ("rgb", "flow", "logmel")
 
 
 def per_channel(count: int) -> Callable[..., Any]:
@@ -105,13 +108,18 @@ def one_of_several_workers() -> Iterator[None]:
         torch.distributed.destroy_process_group()
 
 
-def new_model() -> BlendModel:
+def new_model(modalities: tuple[str, ...] = WITHOUT_FLOW) -> BlendModel:
     with META:
-        return make_model(("rgb", "logmel"), 400, CONFIG.model, seed=0)
+        return make_model(modalities, 400, CONFIG.model, seed=0)
 
 
-def stored_batch() -> Batch:
-    arrays = {"rgb": torch.zeros(CLIPS, 16, 224, 224, 3, dtype=torch.uint8), "logmel": torch.zeros(CLIPS, 100, 40)}
+def stored_batch(modalities: tuple[str, ...] = WITHOUT_FLOW) -> Batch:
+    stored = {
+        "rgb": torch.zeros(CLIPS, 16, 224, 224, 3, dtype=torch.uint8),
+        "flow": torch.zeros(CLIPS, 16, 2, 224, 224, dtype=torch.uint8),
+        "logmel": torch.zeros(CLIPS, 100, 40),
+    }
+    arrays = {name: stored[name] for name in modalities}
     present, numbers = {name: torch.ones(CLIPS, dtype=torch.bool) for name in arrays}, torch.arange(CLIPS)
     return Batch(position=numbers, labels={"": numbers}, arrays=arrays, present=present, enlarged=torch.ones(CLIPS))
 
@@ -126,9 +134,10 @@ def plain_transfer(batch: Batch) -> tuple[dict[str, Tensor], Tensor]:
     return {"rgb": rgb.permute(0, 4, 1, 2, 3), "logmel": logmel[:, None]}, batch.labels[""].to(META)
 
 
-def count_step(kind: str) -> Traffic:
+def count_step(kind: str, modalities: tuple[str, ...] = WITHOUT_FLOW) -> Traffic:
     """Count a second step in bf16. Autocast ignores meta tensors, so the model is converted."""
-    model, stored = new_model().bfloat16(), stored_batch()
+    model = new_model(modalities).bfloat16()
+    stored = stored_batch(modalities)
     if kind == "sync":
         sync_batch_norm(model)
     batch, optimizer = transfer(stored), make_optimizer(model, CONFIG)
@@ -175,6 +184,13 @@ def count_measurements() -> tuple[Traffic, Traffic]:
         return count(lambda: measure(model, mock.MagicMock(tasks={}), range(CLIPS), spec=SPEC)), count(plain)
 
 
+def model_costs(modalities: tuple[str, ...]) -> tuple[float, float]:
+    """Return the GFLOPs of training on a clip, and the parameters in millions."""
+    model = new_model(modalities)
+    arrays = {name: values.numpy() for name, values in stored_batch(modalities).arrays.items()}
+    return training_flops(model, arrays) / 1e9, sum(each.numel() for each in model.parameters()) / 1e6
+
+
 def main() -> int:
     parser = argparse.ArgumentParser(description=(__doc__ or "").splitlines()[0])
     parser.add_argument("--check", action="store_true", help=f"exit with 1 if a ratio exceeds {MAX_RATIO}")
@@ -193,6 +209,9 @@ def main() -> int:
         for name, (ours, other) in pairs.items()
     ]
     print(table([f"{CLIPS} clips", "GB", "GB of the other", "ratio", *counters], rows))
+    steps = {WITHOUT_FLOW: local, WITH_FLOW: count_step("local", WITH_FLOW)}
+    costs = [[" ".join(modalities), step.bytes / 1e9, *model_costs(modalities)] for modalities, step in steps.items()]
+    print(f"\n{table(['modalities', 'GB in a step', 'GFLOPs for a clip', 'million parameters'], costs)}")
     return int(args.check and any(ours.bytes > MAX_RATIO * other.bytes for ours, other in pairs.values()))
 
 
