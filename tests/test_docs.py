@@ -85,7 +85,9 @@ def test_every_command_on_a_page_is_one_the_program_takes_on_the_data_it_makes_b
     page, monkeypatch, capsys, tmp_path
 ):
     (tmp_path / keypad_jobs.SETTINGS_FILE).write_text(json.dumps(keypad_jobs.SETTINGS))  # As the tutorial's $OUT has.
-    blocks = re.findall(r"```sh\n(.*?)```", page.read_text().replace("$OUT", str(tmp_path)), flags=re.DOTALL)
+    text = page.read_text().replace("$OUT", str(tmp_path))
+    text = text.replace("$DIR/comparison/runs/naive-s0", "paper-r3d50")  # test_guides.py gives it that run.
+    blocks = re.findall(r"```sh\n(.*?)```", text, flags=re.DOTALL)
     taken = assert_taken(commands_in("\n".join(blocks)), monkeypatch, capsys)
     read = require_fitting_data(taken)
     assert read > 0 or not any("rgb" in each for each in taken)

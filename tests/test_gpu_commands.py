@@ -30,7 +30,7 @@ def documented():
         script = "\n".join(re.findall(r"```sh\n(.*?)```", text, flags=re.DOTALL)).replace("\\\n", " ")
         for command in commands_in(re.sub(r"sbatch .*slurm\.sbatch +", "gblend ", script)):
             if command[0] in ("train", "compare", "tune") and command[1] == "paper-r3d50":
-                # The README and the guides store no flow, and do not say on which cluster they run.
+                # The README and the guides name flow if they have it, and do not say on which cluster they run.
                 modalities = ALL_MODALITIES if page.parent.name == "docs" else ("rgb", "logmel")
                 cores = AWS_CORES if "s3://BUCKET/data" in command else SLURM_CORES
                 yield pytest.param(command + shlex.split(added[1] if added else ""), modalities, cores, id=page.stem)
@@ -46,6 +46,12 @@ COMMANDS = list(documented())
 
 def test_the_pages_with_gpu_commands_are_found():
     assert {"README", "kinetics", "audioset", "epic-kitchens", "clusters", "method"} <= {each.id for each in COMMANDS}
+
+
+def test_every_command_that_trains_the_papers_model_names_its_method():
+    """The default, `equal`, is no Gradient-Blending."""
+    commands = [each.values[0] for each in COMMANDS]
+    assert [command for command in commands if command[0] == "train" and "--method" not in command] == []
 
 
 @pytest.mark.parametrize(("command", "modalities", "cores"), COMMANDS)

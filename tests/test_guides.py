@@ -24,6 +24,7 @@ import gblend as gb
 from gblend.config.settings import to_flags
 from gblend.data.batches import passes_per_epoch
 from gblend.jobs.cli import main
+from gblend.runs.finished_runs import read_run
 from tests.support.commands import assert_taken, commands_in
 from tests.support.feature_tables import write_features
 from tests.support.media import ordinary_clip
@@ -65,16 +66,40 @@ def sections(page):
     return {title.lower().replace(" ", "-"): text for title, text in zip(parts[::2], parts[1::2], strict=True)}
 
 
+FLOW_SECTION = "## With optical flow"
+
+
+def script_commands(text, directory):
+    return commands_in("\n".join(blocks(text, "sh")).replace("$DIR", str(directory)))
+
+
 def guide_commands(name, directory, *, with_dry_runs=False):
-    """The commands of a guide, with those of the shared steps where it says to follow them."""
+    """The commands of a guide, with those of the shared steps where it says to follow them, up to `FLOW_SECTION`."""
     shared = sections("guides/large-datasets.md")
     text = re.sub(
         r"Follow \[.*?\]\(large-datasets\.md#(.*?)\)",
         lambda link: shared[link[1]],
-        (DOCS / "guides" / f"{name}.md").read_text(),
+        (DOCS / "guides" / f"{name}.md").read_text().partition(FLOW_SECTION)[0],
     )
-    commands = commands_in("\n".join(blocks(text, "sh")).replace("$DIR", str(directory)))
-    return [command for command in commands if with_dry_runs or "--dry-run" not in command]
+    return [command for command in script_commands(text, directory) if with_dry_runs or "--dry-run" not in command]
+
+
+def assert_online_and_a_search_follow(directory, capsys):
+    """Run the shared steps that build on the comparison of a guide. Their settings are those of its small models."""
+    train, tune = script_commands(
+        sections("guides/large-datasets.md")["online-gradient-blending-and-a-search"], directory
+    )
+    run_commands([train, tune], capsys, train=ONE_CPU, tune=f"{ONE_CPU} --num-samples 2")
+    naive = gb.load_run(directory / "comparison/runs/naive-s0")
+    for run in ("online", "search/trials/0000/run"):
+        online = gb.load_run(directory / run)
+        assert (online.method, online.config.model, online.config.optim) == (
+            "online",
+            naive.config.model,
+            naive.config.optim,
+        )
+        assert read_run(online.path).estimates
+    assert (directory / "search/best.json").exists()
 
 
 def with_flags(command, flags):
@@ -190,6 +215,7 @@ def test_the_guide_for_audioset_leads_from_the_download_to_the_report(tmp_path, 
     run_commands([manifest, preprocess, compare, evaluate], capsys)
     assert gb.Dataset(tmp_path / "data").splits == {"train": 8, "val": 2, "test": 3}
     assert_scored_on_ten_windows(tmp_path / "comparison", "mAP")
+    assert_online_and_a_search_follow(tmp_path, capsys)
 
 
 @pytest.mark.release
@@ -219,6 +245,7 @@ def test_the_guide_for_epic_kitchens_leads_from_public_weights_to_the_submission
     run_commands(commands[:5], capsys, compare=write_checkpoints(tmp_path))
     assert gb.Dataset(tmp_path / "data").splits == {"train": 8, "val": 2, "test": 2}
     assert_scored_on_ten_windows(tmp_path / "comparison", "accuracy")
+    assert_online_and_a_search_follow(tmp_path, capsys)
 
     frames = {path: path.stat().st_mtime_ns for path in tmp_path.glob("data/*/*/rgb.arrow")}
     run_commands(commands[5:], capsys, train=ONE_CPU)
@@ -340,6 +367,24 @@ def test_the_guide_for_crema_d_trains_on_all_clips_and_learns(tmp_path, capsys):
     with gb.load_run(tmp_path / "comparison/runs/ogm-ge-s0") as run:
         assert run.predict(tmp_path / "videos/1011_DFA_SAD_XX.flv")[0].label == "sad"
         assert run.detect_events(tmp_path / "videos/1011_DFA_SAD_XX.flv")[0].error is None
+
+
+@pytest.mark.release
+@pytest.mark.in_process
+def test_the_guide_for_kinetics_trains_on_flow_too(tmp_path, capsys):
+    for split, count in (("train", 8), ("val", 2)):
+        names = [f"{split}{at}".ljust(11, "x") for at in range(count)]
+        rows = [f"{('yoga', 'juggling')[at % 2]},{name},10,20,{split}" for at, name in enumerate(names)]
+        write_table(tmp_path / f"annotations/{split}.csv", "label,youtube_id,time_start,time_end,split", rows)
+        for at, name in enumerate(names):
+            ordinary_clip(tmp_path / f"videos/{split}/{name}_000010_000020.mp4", hz=300.0 + 10 * at + count)
+    with_flow = script_commands(sections("guides/kinetics.md")["with-optical-flow"], tmp_path)
+    commands = [guide_commands("kinetics", tmp_path)[0], *(with_passes(each, steps_per_pass=1) for each in with_flow)]
+    run_commands(commands, capsys)
+    runs = {run.method: read_run(run.path) for run in gb.load_comparison(tmp_path / "flow-comparison").runs}
+    assert {*runs} == {"uni:rgb", "uni:flow", "uni:logmel", "naive", "offline"}
+    assert runs["offline"].estimates[0].heads == ("rgb", "flow", "logmel", "fused")
+    assert_scored_on_ten_windows(tmp_path / "flow-comparison", "accuracy")
 
 
 def test_the_guide_for_kinetics_has_the_windows_of_the_authors(monkeypatch, capsys):

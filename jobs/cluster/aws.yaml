@@ -4,7 +4,7 @@
 #   ray dashboard jobs/cluster/aws.yaml      # leave it open: the job server is then at 127.0.0.1:8265
 #   ray down jobs/cluster/aws.yaml
 #
-# Yours to fill in: region, image (jobs/cluster/Dockerfile), and
+# Yours to fill in: region and zone, image (jobs/cluster/Dockerfile), and
 #
 # AMI      a Deep Learning Base GPU AMI of your region, with NVIDIA's driver 580 or newer, Docker and its GPU runtime:
 #            aws ssm get-parameter --region us-west-2 --query Parameter.Value --output text \
@@ -21,6 +21,9 @@ idle_timeout_minutes: 10
 provider:
   type: aws
   region: us-west-2
+  # One zone of that region, with the instance types below. Without it, Ray takes the next zone when one is full, and
+  # AWS bills the gradients of every step between zones. With it, a job waits until this zone has a machine.
+  availability_zone: us-west-2a
   cache_stopped_nodes: false  # else idle nodes are stopped, and their disks paid for, instead of given back
 
 auth:
@@ -34,7 +37,9 @@ file_mounts:
 docker:
   image: REGISTRY/gblend:cpu
   container_name: gblend
-  pull_before_run: true
+  # A machine pulls only an image that it lacks. A second `ray up` would pull without repeating the login below, which
+  # lasts 12 hours for ECR. For a new image: `ray down`, push it, `ray up`.
+  pull_before_run: false
   run_options:
     - --ulimit nofile=65536:65536
     - --env RAY_AUTH_MODE=token

@@ -13,7 +13,7 @@ metadata:
 spec:
   entrypoint: >-
     gblend preprocess --manifest /shared/clips.parquet --videos /shared/videos --out /shared/data
-    --rgb.fps 15 --rgb.short-side-px 256 --rgb.codec h264 --flow.downscale 2
+    --modalities rgb flow logmel --rgb.fps 15 --rgb.short-side-px 256 --rgb.codec h264 --flow.downscale 2
   shutdownAfterJobFinishes: true
   # The loss of the head node ends a job; it is submitted again, on a new cluster, and goes on: what was finished is kept.
   # KubeRay 1.7 fails a job for good after 300 s without the dashboard, unless its operator has a larger

@@ -16,6 +16,7 @@ metadata:
 spec:
   entrypoint: >-
     gblend train paper-r3d50 --data /shared/data --out /shared/runs/online --method online --gpus 8
+    --modalities rgb flow logmel
   shutdownAfterJobFinishes: true
   # The job replaces lost workers itself (--restarts). This retry is for the loss of the head node: the job continues on
   # a new cluster from its last save. Use 0 if a useless retry after an error costs too much.

@@ -3,10 +3,11 @@
 #   kubectl apply -f jobs/cluster/rayjob-tune.yaml
 #   kubectl logs -f job/gblend-tune
 #
-# It is the search of docs/guides/kinetics.md. On Kinetics-400, it takes an estimated 870 to 1,400 GPU hours on A10G, if
-# one trains 40 windows per second, which we have not measured; the guide's lower figure is for H200. To predict with the
-# winner's model, give rayjob-predict.yaml --run /shared/search. A dataset in a bucket is copied to each node if it fits
-# --cache-gib (100); then mount a volume of its size at /tmp.
+# It is the search of docs/guides/kinetics.md, with optical flow too. On Kinetics-400, it takes an estimated 1,700 to
+# 2,800 GPU hours on A10G, if one trains 20 windows per second, which we have not measured. Without flow, it takes half of
+# that; the guide's lower figure is for H200. To predict with the winner's model, give rayjob-predict.yaml
+# --run /shared/search. A dataset in a bucket is copied to each node if it fits --cache-gib (100); then mount a volume of
+# its size at /tmp.
 #
 # Yours to fill in: image (jobs/cluster/Dockerfile), GPU_TYPE, sizes, paths, and a claim `gblend` of storage that many
 # nodes can write (ReadWriteMany); or s3:// in place of the paths, no volumes, and in every pod the service account that
@@ -21,7 +22,7 @@ metadata:
 spec:
   entrypoint: >-
     gblend tune paper-r3d50 --data /shared/data --out /shared/search --space schedules --num-samples 8 --no-retrain --gpus 8
-    --max-concurrent 2
+    --modalities rgb flow logmel --max-concurrent 2
   shutdownAfterJobFinishes: true
   # Two trials of eight GPUs train side by side; a search that is submitted again keeps those that ended.
   # The job replaces lost workers itself (--restarts). This retry is for the loss of the head node: the job continues on

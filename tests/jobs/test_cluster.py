@@ -24,6 +24,7 @@ from gblend.workers.placement import resources_of
 from tests.support.commands import assert_taken, commands_in, require_fitting_data
 from tests.support.launched_head import HOME, TOKEN_PATH
 from tests.support.paths import ROOT
+from tests.test_guides import with_flags
 
 CLUSTER = ROOT / "jobs" / "cluster"
 DOCKERFILE = (CLUSTER / "Dockerfile").read_text()
@@ -155,10 +156,18 @@ def test_no_node_of_the_aws_cluster_gets_the_image_or_the_rights_that_ray_would_
 def test_the_page_and_the_rayjob_train_with_the_same_numbers_on_what_the_nodes_have():
     (page,) = [c for c in commands_in((ROOT / "docs" / "clusters.md").read_text()) if "s3://BUCKET/run" in c]
     (job,) = commands_in(yaml.safe_load((CLUSTER / "rayjob-train.yaml").read_text())["spec"]["entrypoint"])
-    options = [dict(zip(c[2::2], c[3::2], strict=True)) for c in (page, job)]
-    where = ("--data", "--out", "--method")
-    ours, theirs = ({name: given for name, given in each.items() if name not in where} for each in options)
+    ours, theirs = (with_flags(command, "--data DATA --out OUT") for command in (page, job))
     assert ours == theirs
+
+
+def test_all_machines_of_the_aws_cluster_are_in_one_zone_of_its_region():
+    provider = aws()["provider"]
+    assert re.fullmatch(f"{provider['region']}[a-z]", provider["availability_zone"])
+
+
+def test_a_second_ray_up_pulls_no_image():
+    """The launcher would skip the login, which is among the ``initialization_commands``."""
+    assert prepare_config(aws())["docker"]["pull_before_run"] is False
 
 
 def test_all_nodes_of_the_aws_cluster_use_the_token_that_is_mounted():
