@@ -37,3 +37,8 @@ def test_what_its_commands_write_is_not_offered_to_git():
     )
     ask = ["git", "-C", str(ROOT), "check-ignore", "--no-index", *named]
     assert subprocess.run(ask, capture_output=True, text=True, check=False).stdout.split() == named
+
+
+def test_the_start_page_has_the_status_table_of_the_readme():
+    (table,) = re.findall(r"## Status\n\n((?:\|.*\n)+)", README)
+    assert table.replace("](docs/", "](") in (ROOT / "docs/index.md").read_text()
