@@ -23,7 +23,8 @@ PREVIOUS_RELEASE = "b6e949a"
 PACKAGES = ("gblend", "jobs", "pipelines", "schemas")
 
 FORMER_TEST_LIBRARIES = ("soundfile==0.14.0",)
-"""The tests up to 0.12.0 import them. They stay out of .venv, which must work without system packages."""
+"""The tests up to 0.12.0 import them, and these releases pin them. They stay out of .venv, which must work without
+system packages."""
 
 PIP_INSTALL = (sys.executable, "-m", "pip", "install", "--quiet", "--no-deps")
 """Of all indexes, pip takes the wheel that contains libsndfile, and uv may take one that does not. The dependencies are
@@ -73,7 +74,9 @@ def run_tests(commit=PREVIOUS_RELEASE, *pytest_arguments):
         subprocess.run(["git", "clone", "--quiet", "--no-checkout", ROOT, code], check=True)
         subprocess.run(["git", "checkout", "--quiet", commit], cwd=code, check=True)
         libraries = Path(scratch, "libraries")
-        subprocess.run([*PIP_INSTALL, "--target", libraries, *FORMER_TEST_LIBRARIES], check=True)
+        pins = (code / "constraints.txt").read_text().split()
+        if needed := [library for library in FORMER_TEST_LIBRARIES if library in pins]:
+            subprocess.run([*PIP_INSTALL, "--target", libraries, *needed], check=True)
         options = {"cwd": code, "env": os.environ | {"PYTHONPATH": f"{code}{os.pathsep}{libraries}"}}
         release = json.loads(
             subprocess.check_output([sys.executable, Path(__file__).with_name("interface.py"), code], **options)
