@@ -96,8 +96,13 @@ class StopAll(FIFOScheduler):
         return TrialScheduler.STOP
 
 
+def placement_group_cleaners():
+    return {process.pid for process in descendants(os.getpid()) if "PlacementGroupCleaner" in process.command}
+
+
 @pytest.mark.release
 def test_a_group_of_workers_goes_on_with_the_next_trial_when_one_is_stopped(data, tmp_path, monkeypatch, ray_session):
+    of_other_tests = placement_group_cleaners()  # Without a dashboard, a cleaner misses the death of its controller.
     monkeypatch.setattr(module, "make_scheduler", lambda name: StopAll())
     config, compute = replace(CONFIG, epochs=10), replace(COMPUTE, workers=2)
     fingerprint = load_run_data(data, config).fingerprint
@@ -109,9 +114,7 @@ def test_a_group_of_workers_goes_on_with_the_next_trial_when_one_is_stopped(data
         assert not (Path(trial.directory) / "run" / "state").exists()
     assert not list(tmp_path.rglob("ray-*"))
     deadline = time.monotonic() + 60  # Ray needs some time to update its free resources and to end its processes.
-    while ray.available_resources().get("CPU", 0) < 2 or any(
-        "PlacementGroupCleaner" in process.command for process in descendants(os.getpid())
-    ):
+    while ray.available_resources().get("CPU", 0) < 2 or placement_group_cleaners() - of_other_tests:
         assert time.monotonic() < deadline, ray.available_resources()
         time.sleep(0.2)
 
