@@ -165,6 +165,7 @@ SETUPS = {
     "online": features("online", **SUPER_EPOCHS),
     "one super-epoch": features("online", epochs=2),
     "tracked": features("tracked", **SUPER_EPOCHS),
+    "probe-free": features("probe-free", **SUPER_EPOCHS, track_since="start", encoder_rates="weighted"),
     "overfitting": features("tracked", **SUPER_EPOCHS | {"epochs": 8, "first_epochs": 7}, learning_rate=0.5),
     "fixed": features("fixed", fixed_weights=(0.2, 0.3, 0.5)),
     "ogm-ge": features("ogm-ge", epochs=2),
