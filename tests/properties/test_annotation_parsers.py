@@ -9,7 +9,7 @@ import pandas as pd
 import pytest
 from hypothesis import example, given, strategies as st
 
-from benchmarks.shared.annotation_files import FPS, TABLES, VIDEO, WRITERS, json_lines, srt
+from benchmarks.shared.annotation_files import FPS, TABLES, VIDEO, WRITERS, json_lines, srt, via
 from gblend.detection.event_files import FORMAT_OF, format_events
 from gblend.errors import InputError
 from gblend.pipelines.annotations.events.read_events import read_events
@@ -150,6 +150,13 @@ def test_json_with_half_a_character_is_read_and_endless_nesting_is_refused(save)
     assert spans_in(save("a.jsonl", json_lines([(0, 25, "dog \ud83d")]))) == [(0, 25, "dog \ufffd")]
     with pytest.raises(InputError, match="has no rows"):
         events_in(save("a.json", "[" * 100_000))
+
+
+@pytest.mark.parametrize("name", ["7", "1.5", "true", "null"])
+def test_a_via_project_whose_file_name_is_no_text_is_refused(name, save):
+    path = save("via.json", via(EXAMPLE).replace(json.dumps(VIDEO), name))
+    with pytest.raises(InputError, match=f"has the file name {name}, which is no text"):
+        events_in(path)
 
 
 def test_a_label_may_have_thousands_of_digits(save):

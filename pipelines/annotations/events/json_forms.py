@@ -249,6 +249,9 @@ def _read_via(project: Entry, *, what: str) -> EventList:
             labels += [options.get(answer, answer) for answer in answers if answer]
         for label in labels or [""]:
             events.add(video, times[0], times[1], label, what=what)
+    for name in events.videos:
+        if not isinstance(name, str):
+            raise InputError(f"{what} has the file name {json.dumps(name)}, which is no text; export it again")
     # A project lists its videos from the start, so one without any mark may still wait for its annotator.
     unseen = {files[str(name)] for each in views.values() for name in each[:1]} - events.videos.keys()
     events.notes.extend(counted(len(unseen), f"videos of {what} have no annotations and are left out"))
