@@ -16,7 +16,7 @@ import lazy_loader
 
 from gblend import aliases
 
-__version__ = "0.13.0"
+__version__ = "0.14.0"
 
 _load, __dir__, __all__ = lazy_loader.attach_stub(__name__, __file__)
 
