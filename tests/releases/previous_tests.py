@@ -18,7 +18,7 @@ from pathlib import Path
 
 from tests.support.paths import ROOT
 
-PREVIOUS_RELEASE = "b6e949a"
+PREVIOUS_RELEASE = "ebf606a"
 
 PACKAGES = ("gblend", "jobs", "pipelines", "schemas")
 

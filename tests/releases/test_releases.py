@@ -34,6 +34,7 @@ FORMATS = {
     "c2196c6": 10,
     "62b0e23": 10,
     "b6e949a": 10,
+    "ebf606a": 10,
 }
 OLDEST, *BETWEEN, NEWEST = FORMATS
 CHANGED_DEFAULTS = json.loads((ROOT / "tests/changed_defaults.json").read_text())
