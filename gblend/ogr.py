@@ -76,6 +76,9 @@ def blend_weights(
 ) -> BlendWeights:
     """Compute the optimal weights w = (G / O^2) / sum(G / O^2) from the losses before and after the probes.
 
+    Every fall of the holdout loss counts as G. An untrained deep network in eval mode can be far worse than guessing,
+    because BatchNorm has no statistics yet. Give the loss of guessing as its ``start``, or G is mostly not learned.
+
     Args:
         start: Losses before the probes.
         end: Losses after the probes.

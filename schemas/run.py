@@ -114,6 +114,9 @@ class EpochRecord:
     """Score by which runs are compared, on val. None, unless it decides which epoch is kept."""
     values: dict[str, float] = field(default_factory=dict)
     """Values that the hooks of a custom method have recorded during the epoch (`gblend.Epoch.record`)."""
+    guessing: dict[str, dict[str, float]] = field(default_factory=dict)
+    """At epoch 0, the mean loss of guessing by head, on its clips of T' (``train``) and of V (``heldout``).
+    Empty in work that began with 0.14.0 or earlier."""
 
 
 @dataclass(frozen=True, kw_only=True, slots=True)
@@ -139,9 +142,9 @@ class EstimateRecord:
     train_clips: tuple[int, ...]
     """Number of clips in T' that count for the head."""
     start_train: tuple[float, ...]
-    """L^T' before the probe."""
+    """L^T' before the probe, or that of guessing if ``reason`` says so."""
     start_valid: tuple[float, ...]
-    """L^V before the probe."""
+    """L^V before the probe, or that of guessing if ``reason`` says so."""
     end_train: tuple[float, ...]
     """L^T' after the probe."""
     end_valid: tuple[float, ...]
@@ -318,8 +321,9 @@ def epoch_record(values: dict[str, Any]) -> EpochRecord:
     """Create an `EpochRecord` from JSON values."""
     scores = {key: read_scores(values[key]) for key in ("train", "heldout")}
     val = read_scores({"val": values["val"]})["val"] if values.get("val") else None
-    recorded = {name: _nan(value) for name, value in values.get("values", {}).items()}
-    return EpochRecord(**{**values, **scores, "val": val, "values": recorded})
+    guessing = {head: _with_nan(losses) for head, losses in values.get("guessing", {}).items()}
+    others = {"val": val, "values": _with_nan(values.get("values", {})), "guessing": guessing}
+    return EpochRecord(**{**values, **scores, **others})
 
 
 def estimate_record(values: dict[str, Any]) -> EstimateRecord:
@@ -360,11 +364,15 @@ def read_scores(values: dict[str, Any]) -> dict[str, HeadScore]:
     return {
         name: HeadScore(
             loss_nats=_nan(score["loss_nats"]),
-            metrics={key: _nan(v) for key, v in upgrade_score(score)["metrics"].items()},
+            metrics=_with_nan(upgrade_score(score)["metrics"]),
             count=score["count"],
         )
         for name, score in values.items()
     }
+
+
+def _with_nan(values: dict[str, Any]) -> dict[str, float]:
+    return {name: _nan(value) for name, value in values.items()}
 
 
 def _nan(value: Any) -> Any:

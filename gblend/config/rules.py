@@ -15,6 +15,7 @@ PASS_WINDOWS = "pass_windows"
 SEGMENT_FLOW = "input.segment_flow"
 FLOW_FIRST_LAYER = "model.flow_first_layer"
 STACK_SUM = "stack_sum"
+UNTRAINED_START = "untrained_start"
 
 
 @dataclass(frozen=True, kw_only=True, slots=True)
@@ -84,6 +85,9 @@ RULES = {
         corrects_fault=True,
     ),
     STACK_SUM: Rule(former={9: "one"}, applies=lambda _: True, corrects_fault=True),
+    UNTRAINED_START: Rule(
+        former={10: "measured"}, applies=lambda run: run["blend"]["measure"] == "loss", corrects_fault=True
+    ),
 }
 """By dotted name. Upgraded settings are stored in this order."""
 

@@ -16,6 +16,8 @@
     9   each pass of an epoch draws its own windows
     10  the first layer of a pre-trained encoder of flow trains if its kernels are equal; a frame from a segment comes
         with the flow that begins at it; the weights of ``stack`` may have a sum below 1
+    11  an untrained head that is far worse than guessing starts its estimate from guessing; ``paper-r3d50`` has precise
+        BatchNorm
 
 When a default changes what is trained, raise `VERSION` and add the former value to `former_defaults`. An automatic
 rule gets a row in `gblend.config.rules` instead.
@@ -29,7 +31,7 @@ from gblend.config.settings import Settings, flatten_settings, nest_settings, wi
 from gblend.errors import InputError
 from gblend.storage.urls import without_signatures
 
-VERSION = 10
+VERSION = 11
 
 VERSION_KEY = "settings_version"
 
@@ -100,6 +102,8 @@ def former_defaults(version: int, *, recipe: str, has_multi_label: bool) -> dict
         former[RIVALS] = "former"
     if version < 5 and recipe not in SAME_POOLING:
         former[POOLING] = "auto"
+    if version < 11 and recipe == "paper-r3d50":
+        former[PRECISE_BN] = 0
     return former | former_rules(version) | former_model(version, recipe=recipe)
 
 
@@ -152,12 +156,14 @@ def upgrade_settings(stored: Settings, *, has_multi_label: bool) -> dict[str, An
 
 
 def unchosen_settings(stored: Settings) -> dict[str, Any]:
-    """Return the settings that the version of stored work did not offer.
+    """Return the settings that the version of stored work did not offer, or that only its recipe had left off.
 
     The work keeps their former values.
     """
     kept = flatten_settings(upgrade_settings(stored, has_multi_label=True))
     first_versions = {MULTI_LABEL_LOSS: 3, RIVALS: 4, PRECISE_BN: 8}
+    if kept[BASE_RECIPE] == "paper-r3d50" and flatten_settings(stored).get(PRECISE_BN) == 0:
+        first_versions[PRECISE_BN] = 11
     return {name: kept[name] for name, since in first_versions.items() if kept[VERSION_KEY] < since}
 
 
@@ -170,4 +176,5 @@ def changed_defaults(begun: Settings, *, has_multi_label: bool) -> dict[str, Any
     # Releases that wrote no version may have continued the work of an earlier one, without a limit on V.
     names = [*former, HOLDOUT_LIMIT] if begun.get(HOLDOUT_LIMIT) == 0 else former
     model = former_model(begun[VERSION_KEY], recipe=begun[BASE_RECIPE])
+    model |= {PRECISE_BN: 0} if PRECISE_BN in former else {}
     return model | {name: begun[name] for name in names if name in begun}

@@ -5,6 +5,7 @@
       weight_estimator.py            trains or reads them, and records the estimate
         probes.py                    trains a copy of every branch alone, with training/loop.py
           training/snapshots.py      losses of every clip of T' and V after each epoch (training/measure.py)
+        untrained_start.py           at epoch 0, guessing replaces a far higher start (training/guessing_losses.py)
         estimate_weights.py          from their changes to O, G and the weights (Algorithm 1)
           ogr.py, rules.py           the formula, and rules against noise
           bootstrap.py               uncertainty of the weights

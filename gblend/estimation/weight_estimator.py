@@ -18,6 +18,7 @@ import copy
 import json
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass, field, replace
+from functools import cached_property
 
 from gblend.config import TrainConfig
 from gblend.config.settings import config_at
@@ -25,10 +26,12 @@ from gblend.data.run_data import RunData
 from gblend.errors import InputError
 from gblend.estimation.estimate_weights import ProbeLosses, estimate, probe_losses
 from gblend.estimation.probes import Probes, SubmitProbes
+from gblend.estimation.untrained_start import from_guessing
 from gblend.networks.model import BlendModel
 from gblend.schemas.heads import branch_of, heads_by_task
 from gblend.schemas.run import LOSSES_FILE, EstimateRecord, estimate_record
 from gblend.storage.documents import field_values
+from gblend.training.guessing_losses import GuessingLosses, guessing_losses
 from gblend.training.loop import EpochRange
 from gblend.training.snapshots import LossSnapshot, load_snapshots
 from gblend.training.train_state import State, with_prefix, without_prefix
@@ -78,6 +81,7 @@ class WeightEstimator:
         start = self.probes.epoch_range.start_epoch  # With staleness, of an earlier super-epoch.
         return self._estimate(
             self.probes.losses(self.snapshots[start]),
+            start_epoch=start,
             epochs=self.probes.epoch_range.epochs,
             stale_epochs=self.super_epoch.start_epoch - start,
         )
@@ -91,14 +95,14 @@ class WeightEstimator:
             probe = probe_losses(of_branch, head, self.config.blend)
             # With patience, these runs may have ended after different epochs.
             losses[head] = replace(probe, end_epoch=probe.end_epoch or len(of_branch) - 1)
-        return self._estimate(losses, epochs=max(map(len, snapshots.values())) - 1)
+        return self._estimate(losses, start_epoch=0, epochs=max(map(len, snapshots.values())) - 1)
 
     def from_last_epochs(self, epochs: int) -> dict[str, float]:
         """Return the weights with the last epochs of the run itself as the probe of every head."""
         end = self.super_epoch.start_epoch
         last = self.snapshots[end - epochs : end + 1]
         losses = {head: probe_losses(last, head, self.config.blend) for head in self.model.head_names}
-        return self._estimate(losses, epochs=epochs)
+        return self._estimate(losses, start_epoch=end - epochs, epochs=epochs)
 
     def prepare_next_probes(self) -> None:
         """Discard the probes that were used, and with staleness 1 start those for the next super-epoch.
@@ -168,8 +172,14 @@ class WeightEstimator:
             submit_probes=self.submit_probes,
         )
 
-    def _estimate(self, losses: Mapping[str, ProbeLosses], *, epochs: int, stale_epochs: int = 0) -> dict[str, float]:
-        """Estimate the weights of every task from probes of this length, and record the estimates.
+    @cached_property
+    def _guessing(self) -> GuessingLosses:
+        return guessing_losses(self.data, self.config.loss, next(self.model.parameters()).device)
+
+    def _estimate(
+        self, losses: Mapping[str, ProbeLosses], *, start_epoch: int, epochs: int, stale_epochs: int = 0
+    ) -> dict[str, float]:
+        """Estimate the weights of every task from probes with this start and length, and record the estimates.
 
         ``stale_epochs`` are the epochs of the run between the start of the probes and the super-epoch.
         """
@@ -178,8 +188,12 @@ class WeightEstimator:
         weights: dict[str, float] = {}
         for heads in heads_by_task(self.model.head_names).values():
             previous = [record.weights for record in self.estimates if record.heads == heads]
+            probes = {head: losses[head] for head in heads}
+            reason = ""
+            if start_epoch == 0 and blend.measure == "loss" and self.config.untrained_start == "guessing":
+                probes, reason = from_guessing(probes, self._guessing)
             record = estimate(
-                {head: losses[head] for head in heads},
+                probes,
                 blend,
                 epoch=self.super_epoch.start_epoch,
                 probe_epochs=epochs,
@@ -187,6 +201,6 @@ class WeightEstimator:
                 previous=previous[-1] if previous else (),
                 groups=self.data.groups,
             )
-            self.estimates.append(record)
+            self.estimates.append(replace(record, reason="; ".join(filter(None, [reason, record.reason]))))
             weights |= record.loss_weights
         return weights

@@ -4,7 +4,7 @@ from collections.abc import Sequence
 from itertools import combinations
 
 from gblend.config import InputConfig
-from gblend.config.rules import STACK_SUM
+from gblend.config.rules import STACK_SUM, UNTRAINED_START
 from gblend.config.settings import differing_settings, with_settings
 from gblend.config.versions import BASE_RECIPE, VERSION_KEY
 from gblend.data.dataset_summary import summarize_dataset
@@ -144,6 +144,8 @@ def _difference_notes(runs: Sequence[FinishedRun]) -> list[str]:
     } | of_data
     if len({run.config.get(STACK_SUM) for run in runs if run.result.predictions}) < 2:  # Other runs have no stack.
         ignored.add(STACK_SUM)
+    if len({run.config.get(UNTRAINED_START) for run in runs if run.estimates}) < 2:
+        ignored.add(UNTRAINED_START)
     differing = [name for name in differing_settings([run.config for run in runs]) if name not in ignored]
     if any(code_changes(*pair) for pair in combinations([stored_code(run.config) for run in runs], 2)):
         differing.append(CODE)

@@ -18,11 +18,13 @@ from matplotlib.ticker import LogLocator, MaxNLocator, NullLocator
 from gblend.ogr import RELATIVE_TOLERANCE, overfitting_to_generalization_ratio, without_rounding
 from gblend.report.figures import PAIR_PX, all_heads, compared_curves
 from gblend.report.page import MUTED, PAPER, Figure, head_ink, panel
-from gblend.results.method_runs import LossCurve, group_runs, loss_curves, task_keys
+from gblend.results.method_runs import LossCurve, group_runs, loss_curves, task_keys, with_start_of_estimates
 from gblend.runs.finished_runs import FinishedRun
 
 DRAWN_OGR = (1e-2, 1e2)
 """Smallest and largest OGR on the axis. Values outside only say that O or G was almost 0, and are drawn at its ends."""
+
+FROM_GUESSING = "For an untrained head that is far worse than guessing, O and G start from the loss of guessing."
 
 Limits = tuple[float, float]
 """Lower and upper end of an axis."""
@@ -89,6 +91,9 @@ def epoch_figure(runs: Sequence[FinishedRun]) -> Figure:
     All methods share the scales.
     """
     heads = all_heads(runs)
+    measured = [run.history for run in runs]
+    runs = with_start_of_estimates(runs)
+    note = "" if measured == [run.history for run in runs] else FROM_GUESSING
     ratios = [
         (group, {head: epoch_ratios(curve) for head, curve in loss_curves(group.runs, group.task).items()})
         for group in group_runs(runs)
@@ -106,7 +111,7 @@ def epoch_figure(runs: Sequence[FinishedRun]) -> Figure:
         plane_limits = _plane_limits(by_task[group.task])
         panels.append(_ogr_panel(f"epochs{index}", group.title, by_head, heads, ogr_limits))
         panels.append(_plane_panel(f"plane{index}", group.title, by_head, heads, plane_limits, group.unit))
-    return Figure(panels=tuple(panels), caption=_caption(runs))
+    return Figure(panels=tuple(panels), note=note, caption=_caption(runs))
 
 
 def _caption(runs: Sequence[FinishedRun]) -> str:

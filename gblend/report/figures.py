@@ -6,7 +6,7 @@ panel and gives the reason in ``missing``.
 """
 
 import math
-from collections.abc import Sequence
+from collections.abc import Iterable, Sequence
 from dataclasses import replace
 
 import numpy as np
@@ -23,6 +23,7 @@ from gblend.results.method_runs import (
     loss_unit,
     runs_by_method,
     task_keys,
+    with_start_of_estimates,
 )
 from gblend.results.text_format import decimal, head_order, join_words
 from gblend.runs.finished_runs import FinishedRun
@@ -53,13 +54,9 @@ def loss_figure(runs: Sequence[FinishedRun], *, size_px: tuple[int, int] = PANEL
     curves = [(group, of_group) for group in group_runs(runs) if (of_group := loss_curves(group.runs, group.task))]
     if not curves:
         return Figure(missing="No run has recorded its losses on holdout clips.")
-    limits = {
-        task: _loss_limits([curve for group, of_group in curves if group.task == task for curve in of_group.values()])
-        for task in {group.task for group, _ in curves}
-    }
+    limits = {task: loss_limit(runs, task) for task in {group.task for group, _ in curves}}
     panels = []
     for index, (group, of_group) in enumerate(curves):
-        low, high, _ = limits[group.task]
         label = f"{group.title}: training and holdout loss of {', '.join(of_group)}"
         named = replace(group, method=title or group.method)
         with panel(f"loss{index}", label, heads=heads, size_px=size_px) as drawn:
@@ -72,28 +69,36 @@ def loss_figure(runs: Sequence[FinishedRun], *, size_px: tuple[int, int] = PANEL
                 lowest = float(curve.heldout.mean(axis=0)[curve.epochs.index(curve.best_epoch)])
                 drawn.axes.plot(curve.best_epoch, lowest, "o", color=color, markersize=5.5, mec=PAPER, mew=1, zorder=3)
             drawn.axes.xaxis.set_major_locator(MaxNLocator(6, integer=True))
-            drawn.axes.set(ylim=(low, high), xlabel="epoch", ylabel=f"loss ({group.unit})", title=named.title)
+            drawn.axes.set(
+                ylim=(0, limits[group.task]), xlabel="epoch", ylabel=f"loss ({group.unit})", title=named.title
+            )
         panels.append(drawn.svg)
-    cut = any(is_cut for _, _, is_cut in limits.values())
+    cut = any(_finite_losses(of_group.values()).max(initial=0) > limits[group.task] for group, of_group in curves)
     note = "Some curves are cut at the top of the panel." if cut else ""
     key = "Dashed lines are training clips, solid lines holdout clips. The circle is the lowest holdout loss."
     caption = " ".join([key, *filter(None, (_gap_text(runs, task) for task in task_keys(runs)))])
     return Figure(panels=tuple(panels), note=note, caption=caption)
 
 
-def _loss_limits(curves: Sequence[LossCurve]) -> tuple[float, float, bool]:
-    """Return the lower and upper end of the loss axis, and whether it cuts curves.
+def loss_limit(runs: Sequence[FinishedRun], task: str) -> float:
+    """Return the upper end of the loss axis of a task.
 
-    The axis ends at 2.5 times the losses before training, so that one diverging head does not flatten the others.
+    It is at most 2.5 times the losses before training, so that one diverging head does not flatten the others. An
+    untrained head that is far worse than guessing would do the same, so it counts as guessing.
     """
-    losses = np.concatenate([part.ravel() for curve in curves for part in (curve.train, curve.heldout)])
-    losses = losses[np.isfinite(losses)]
+    by_method = runs_by_method(with_start_of_estimates(runs))
+    curves = [curve for of_method in by_method.values() for curve in loss_curves(of_method, task).values()]
+    losses = _finite_losses(curves)
     if not losses.size:
-        return 0.0, 1.0, False
-    start = np.concatenate([curve.heldout[:, 0] for curve in curves])
+        return 1.0
+    start = np.concatenate([part[:, 0] for curve in curves for part in (curve.train, curve.heldout)])
     ceiling = 2.5 * float(np.nanmax(start)) if np.isfinite(start).any() else math.inf
-    high = min(float(losses.max()), ceiling)
-    return 0.0, 1.05 * max(high, 1e-3), float(losses.max()) > ceiling
+    return 1.05 * max(min(float(losses.max()), ceiling), 1e-3)
+
+
+def _finite_losses(curves: Iterable[LossCurve]) -> np.ndarray:
+    losses = np.concatenate([[], *(part.ravel() for curve in curves for part in (curve.train, curve.heldout))])
+    return losses[np.isfinite(losses)]
 
 
 def compared_curves(runs: Sequence[FinishedRun], task: str = "") -> tuple[str, dict[str, LossCurve]]:

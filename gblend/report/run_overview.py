@@ -4,10 +4,11 @@ import math
 from collections.abc import Callable
 from dataclasses import dataclass, replace
 from functools import partial
+from operator import attrgetter
 
 from matplotlib.ticker import MaxNLocator
 
-from gblend.report.figures import PAIR_PX, all_heads, loss_figure, weights_figure
+from gblend.report.figures import PAIR_PX, all_heads, loss_figure, loss_limit, weights_figure
 from gblend.report.page import Figure, Section, figure_section, head_ink, panel
 from gblend.results.advice import Advice
 from gblend.results.comparison import ComparisonResult
@@ -87,7 +88,8 @@ def _curves(run: FinishedRun) -> Section:
             panels.append(losses.panels[number])
         else:
             unit = f"loss ({loss_unit([run], task)})"
-            panels.append(_score_panel(run, task, f"loss{number}", "Loss", unit, lambda score: score.loss_nats))
+            top = loss_limit([run], task)
+            panels.append(_score_panel(run, task, f"loss{number}", "Loss", unit, attrgetter("loss_nats"), top=top))
     caption = losses.caption or "The run has no holdout clips, so these are the scores on training clips."
     if (kept := run.result.kept_epoch) is not None:
         caption += f" The model is that of epoch {kept}."
@@ -102,7 +104,14 @@ def _value_by(metric: str, score: HeadScore) -> float:
 
 
 def _score_panel(
-    run: FinishedRun, task: str, name: str, title: str, unit: str, value_of: Callable[[HeadScore], float]
+    run: FinishedRun,
+    task: str,
+    name: str,
+    title: str,
+    unit: str,
+    value_of: Callable[[HeadScore], float],
+    *,
+    top: float | None = None,
 ) -> str:
     heads, title = all_heads([run]), f"{title}, {task}" if task else title
     styles = {"train": (0, (3, 2)), **({"heldout": "-"} if run.result.heldout_clips else {})}
@@ -113,7 +122,7 @@ def _score_panel(
                 values, color = [*map(value_of, scores.values())], head_ink(branch_of(head), heads)
                 drawn.axes.plot([*scores], values, color=color, linewidth=1.8, linestyle=style)
         drawn.axes.xaxis.set_major_locator(MaxNLocator(6, integer=True))
-        drawn.axes.set(ylim=(0, None), xlabel="epoch", ylabel=unit, title=title)
+        drawn.axes.set(ylim=(0, top), xlabel="epoch", ylabel=unit, title=title)
     return drawn.svg
 
 

@@ -6,18 +6,19 @@ Figures, captions and tables of the report all read these means, so they show th
 import math
 from collections import defaultdict
 from collections.abc import Iterable, Mapping, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 
 import numpy as np
 from jaxtyping import Float
 
+from gblend.estimation.untrained_start import starts_from_guessing
 from gblend.methods import label_of_row, method_order
 from gblend.ogr import overfitting_to_generalization_ratio
 from gblend.results.noise import Spread, spread
 from gblend.results.text_format import capitalize, head_order
 from gblend.runs.finished_runs import FinishedRun
 from gblend.schemas.heads import branch_of, head_name, heads_by_task, select_task, task_key_of
-from gblend.schemas.run import EstimateRecord
+from gblend.schemas.run import EpochRecord, EstimateRecord
 
 ACCURACY_UNITS = {"nats": "error rate", "nats per class": "1 − LRAP"}
 """Unit of O and G with ``blend.measure accuracy``, by the unit of the loss."""
@@ -107,6 +108,20 @@ class LossCurve:
         """How far the mean holdout loss ends above its minimum."""
         mean = self.heldout.mean(axis=0)
         return math.nan if np.isnan(mean).all() else float(mean[-1] - np.nanmin(mean))
+
+
+def with_start_of_estimates(runs: Sequence[FinishedRun]) -> list[FinishedRun]:
+    """Return the runs with the losses of epoch 0 from which O and G are computed (``untrained_start``)."""
+    return [replace(run, history=tuple(map(_from_guessing, run.history))) for run in runs]
+
+
+def _from_guessing(record: EpochRecord) -> EpochRecord:
+    scores = {"train": dict(record.train), "heldout": dict(record.heldout)}
+    for head, guessing in record.guessing.items():
+        if starts_from_guessing({part: of_part[head].loss_nats for part, of_part in scores.items()}, guessing):
+            for part, of_part in scores.items():
+                of_part[head] = replace(of_part[head], loss_nats=guessing[part])
+    return replace(record, **scores)
 
 
 def loss_curves(runs: Sequence[FinishedRun], task: str = "") -> dict[str, LossCurve]:

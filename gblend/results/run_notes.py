@@ -10,7 +10,7 @@ from dataclasses import replace
 from typing import Any
 
 from gblend.config.dotted_names import flag_text
-from gblend.config.rules import STACK_SUM, idle_rules
+from gblend.config.rules import STACK_SUM, UNTRAINED_START, idle_rules
 from gblend.config.settings import flatten_settings, with_defaults
 from gblend.config.versions import RIVALS
 from gblend.errors import InputError
@@ -26,6 +26,7 @@ from gblend.runs.identity.run_files import ANNOTATIONS, identifying_settings
 from gblend.runs.identity.same_work import CODE, CODE_KEYS, code_changes, stored_code
 from gblend.runs.identity.starting_weights import WEIGHT_CHECKSUMS
 from gblend.runs.model_notes import notes_on_model
+from gblend.runs.noisy_weights import noisy_weight_notes
 from gblend.schemas.features import fingerprint_of
 from gblend.schemas.heads import FUSED, branches_of, head_name, heads_by_task
 from gblend.schemas.run import STACK, RunResult, ScoresBySplit
@@ -60,7 +61,7 @@ def notes_on(runs: Sequence[FinishedRun]) -> tuple[str, ...]:
         (_, lead, note), *others = shared
         notes.append(f"{lead.format(_count_runs([method for method, *_ in shared]))} {note}" if others else note)
     of_models = notes_on_model(runs, scored=(run.result for run in runs))
-    return (*notes, *_rule_notes(runs), *of_models, *class_coverage_notes(runs))
+    return (*notes, *noisy_weight_notes(runs), *_rule_notes(runs), *of_models, *class_coverage_notes(runs))
 
 
 def _rule_notes(runs: Sequence[FinishedRun]) -> list[str]:
@@ -236,5 +237,6 @@ def _settings(run: FinishedRun, *, is_stacked: bool) -> dict[str, Any]:
     unread = {f"blend.{name}" for name in METHOD_SETTINGS if not method.reads(name)}
     unread |= set() if method.has_former_variant else {RIVALS}
     unread |= set() if is_stacked else {STACK_SUM}
+    unread |= set() if run.estimates else {UNTRAINED_START}
     unread |= idle_rules(with_defaults(run.config))
     return {name: value for name, value in settings.items() if name not in NO_SETTINGS and name not in unread}

@@ -25,6 +25,7 @@ During training:
 
     saver.py               writes run_state.py to checkpoints.py, as often as save_rule.py allows
     history.py             measures every epoch; learning_check.py warns of a run that does not learn
+    noisy_weights.py       warns of estimates that are mostly chance, also for finished runs
     model_selection.py     chooses the epoch whose model the run keeps
     recorder.py            hands the records to tracking/, and the time left to progress.py
     step_monitor.py        makes a record of every few steps, for step_log.py
@@ -34,6 +35,7 @@ After training:
 
     run_scores.py          scores the result; missing_modalities.py chooses the heads for clips that lack a modality
     model_notes.py         all notes on a stored model; stack_notes.py has that on overconfident heads
+    start_notes.py         notes that an earlier release has counted an untrained loss as generalization
     run_output.py          builds the result, and writes the run
     finished_runs.py       reads the records of a run back, and trained_network.py its model
     evaluation.py          scores that model with several views, for evaluation_files.py

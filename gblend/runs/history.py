@@ -13,6 +13,7 @@ from gblend.runs.run_scores import score_split
 from gblend.schemas.heads import FUSED, branch_of, task_key_of
 from gblend.schemas.run import EpochRecord, HeadScore, main_predictor
 from gblend.scoring.compared_by import chosen_metric, measured_by
+from gblend.training.guessing_losses import guessing_losses
 from gblend.training.snapshots import LossSnapshot, snapshots_from_state, snapshots_to_state, take_snapshot
 from gblend.training.train_state import State
 
@@ -49,6 +50,10 @@ class RunHistory:
         with nullcontext() if self._method.estimates_weights else self._standing_in(untrained):
             snapshot = take_snapshot(self.model, self._data, self._config.loss, metric=self._metric)
         self._add_snapshot(snapshot)
+        guessing = {}
+        if epoch == 0 and self._config.untrained_start == "guessing":
+            device = next(self.model.parameters()).device
+            guessing = guessing_losses(self._data, self._config.loss, device).means(snapshot)
         record = EpochRecord(
             epoch=epoch,
             train={head: losses.score() for head, losses in snapshot.train.items()},
@@ -57,6 +62,7 @@ class RunHistory:
             learning_rate=learning_rate,
             val=self.score_main_predictor("val", untrained) if scores_val else None,
             values=values,
+            guessing=guessing,
         )
         self.records.append(record)
         return record

@@ -43,7 +43,8 @@ class RunRecorder:
     def write(self, *records: Record) -> None:
         """Add records of epochs and estimates, and send the trackers the records that they lack."""
         if lines := [to_json(record) for record in records if isinstance(record, EpochRecord)]:
-            self._history.extend({k: v for k, v in line.items() if v or k not in ("val", "values")} for line in lines)
+            optional = ("val", "values", "guessing")
+            self._history.extend({k: v for k, v in line.items() if v or k not in optional} for line in lines)
             write_lines(f"{self.directory}/{HISTORY_FILE}", self._history)
         if estimates := [to_json(record) for record in records if isinstance(record, EstimateRecord)]:
             self._estimates.extend(estimates)

@@ -28,6 +28,7 @@ from gblend.runs.former_members import FormerMembers
 from gblend.runs.head_regression import STATISTICS_BATCHES, fit_heads
 from gblend.runs.history import RunHistory
 from gblend.runs.learning_check import first_judged_epoch
+from gblend.runs.noisy_weights import is_noisy, noise_warning
 from gblend.runs.recorder import RunRecorder
 from gblend.runs.run_state import RunState
 from gblend.runs.saver import RunSaver
@@ -149,6 +150,9 @@ class Trainer(FormerMembers, RunState):
             self.recorder.write(*estimates)
             shrinkage = min(estimate.shrinkage for estimate in estimates)  # Each task has an estimate.
             self.recorder.progress.show_weights(super_epoch, weights, shrinkage=shrinkage)
+            if (noisy := [*filter(is_noisy, estimates)]) and not any(map(is_noisy, self.estimates[:known])):
+                warning = noise_warning(noisy, [self.config.to_json()])
+                logging.getLogger(RUN_NOTES).warning(f"warning: {self.spec.method} seed {self.spec.seed}: {warning}")
         return weights
 
     def _start(self) -> None:

@@ -16,6 +16,7 @@ from gblend.runs.identity.run_files import describe_data_change
 from gblend.runs.identity.same_work import work_changes
 from gblend.runs.identity.starting_weights import WEIGHT_CHECKSUMS
 from gblend.runs.model_notes import notes_on_model
+from gblend.runs.start_notes import may_have_start_notes
 from gblend.schemas.run import RESULT_FILE
 from gblend.search.cuts import default_rung_fraction
 from gblend.search.recipe_spaces import RECIPE_SPACES
@@ -101,7 +102,12 @@ def notes_on_trials(out: str, trials: Sequence[Trial]) -> list[str]:
     for trial in trials:
         settings = with_defaults(nest_settings(shared | trial.trial_config.settings))
         may_keep_start = settings["model"]["head_init"] == "regression"
-        if repeats_windows(settings) or may_have_flow_notes(settings) or may_keep_start:
+        if (
+            repeats_windows(settings)
+            or may_have_flow_notes(settings)
+            or may_have_start_notes(settings)
+            or may_keep_start
+        ):
             runs.append(f"{trial.directory}/{RUN_DIRECTORY}")
     # Users delete the runs of losing trials to save space.
     return notes_on_model([read_run(run) for run in runs if exists(f"{run}/{RESULT_FILE}")])

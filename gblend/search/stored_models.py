@@ -24,7 +24,8 @@ from gblend.results.text_format import decimal, with_interval
 from gblend.results.views import with_scores
 from gblend.runs.evaluation_files import clip_scores_path, read_evaluation
 from gblend.runs.identity.run_files import delete_ray_directories
-from gblend.runs.model_notes import notes_on_model
+from gblend.runs.noisy_weights import noisy_weight_notes
+from gblend.runs.stack_notes import stack_notes
 from gblend.search.choice import has_run, read_trial_run
 from gblend.search.final_comparison import UNSEARCHED, WINNER
 from gblend.search.point_text import method_text
@@ -99,8 +100,9 @@ def compare_models(out: str, selection: Selection) -> FinalResult | None:
         scores = read_evaluation(path)
         runs.append(replace(run, result=with_scores(run.result, scores)))
         files[run.directory, scores.split] = path
-        notes += [note for note in scores.notes if note not in notes_on_model((), scored=[run.result])]
-    notes += notes_on_model((), scored=(run.result for run in runs))  # One for both, whose stacks may differ.
+        notes += [note for note in scores.notes if note not in stack_notes([run.result])]
+    notes += stack_notes(run.result for run in runs)  # One for both, whose stacks may differ.
+    notes += noisy_weight_notes(runs)
     stored = StoredPredictions(runs, evaluations=files)
     with stored.reading() as read:
         results = [run.result for run in runs]

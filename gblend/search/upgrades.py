@@ -10,7 +10,15 @@ from typing import Any
 from gblend.config.compute_config import GPU_SETTINGS
 from gblend.config.rules import RULES
 from gblend.config.settings import LATER_SETTINGS
-from gblend.config.versions import HOLDOUT_LIMIT, RIVALS, VERSION_KEY, former_defaults, former_model, version_of
+from gblend.config.versions import (
+    HOLDOUT_LIMIT,
+    PRECISE_BN,
+    RIVALS,
+    VERSION_KEY,
+    former_defaults,
+    former_model,
+    version_of,
+)
 from gblend.methods import Equal, Online, method_of_row
 from gblend.schemas.run import CONFIG_FILE, RESULT_FILE
 from gblend.scoring.head_metrics import MEAN_OF_TASKS
@@ -47,7 +55,7 @@ def upgrade_schedule(path: str, values: Mapping[str, Any], *, for_gpus: bool) ->
     former = former_defaults(version, recipe=recipe, has_multi_label=has_multi_label)
     for name in former_model(version, recipe=recipe):  # They must not replace a custom recipe's, or a source run's.
         del former[name]
-    for name in RULES:  # No search chose them, so new work gets today's.
+    for name in (*RULES, PRECISE_BN):  # No search chose them, so new work gets today's.
         former.pop(name, None)
     former.pop(HOLDOUT_LIMIT, None)  # The size of V is a choice of clips.
     if not method_of_row(values["method"]).has_former_variant:

@@ -15,6 +15,7 @@ from gblend.results.stored_predictions import StoredPredictions
 from gblend.results.table import ComparisonTable, MethodRow
 from gblend.results.text_format import decimal, seeds_text, with_interval
 from gblend.runs.finished_runs import read_run
+from gblend.runs.noisy_weights import noisy_weight_notes
 from gblend.schemas.heads import FUSED, branches_of
 from gblend.schemas.run import BEST_HEAD, MEAN, STACK, RunResult
 from gblend.scoring.head_metrics import metric_text
@@ -70,6 +71,8 @@ def compare_rows(directories: Mapping[str, Sequence[str]]) -> FinalResult | None
         for row, of_row in runs.items()
         if (count := sum(map(has_diverged, of_row)))
     ]
+    distinct = {run.directory: run for run in reversed(finished)}  # Rows may share their runs.
+    noisy = noisy_weight_notes([*distinct.values()])
     of_clips = [*stored.notes(tables[0].split), *class_coverage_notes(finished)]
     others = {row: name for row, name in BASELINES.items() if directories.get(row) != directories[WINNER]}
     return FinalResult(
@@ -77,7 +80,7 @@ def compare_rows(directories: Mapping[str, Sequence[str]]) -> FinalResult | None
         labelled_tables=tuple(_for_readers(table, labels, directories) for table in tables),
         legend=_legend(labels),
         headline=_against_no_search(tables[0], is_same=directories[WINNER] == directories.get(UNSEARCHED)),
-        facts=(*compare_with(tables[0], WINNER, others), *better, *diverged, *of_clips),
+        facts=(*compare_with(tables[0], WINNER, others), *better, *diverged, *noisy, *of_clips),
     )
 
 

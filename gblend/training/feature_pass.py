@@ -56,11 +56,21 @@ def start_at_class_frequencies(model: BlendModel, data: RunData, loss: LossConfi
     From a probability of 0.5 for hundreds of absent classes, the first gradients would be large enough to end the
     learning of many ReLUs. And G would mostly measure that each head has learned how rare the classes are.
     """
-    if loss.multi_label != "sum" or loss.callable is not None or not isinstance(data.train, StoredClipDataset):
-        return
-    for at, (key, task) in enumerate(data.tasks.items()):
-        if task.kind == "multi":
-            frequencies = class_frequencies(data.train.index.labels[key], task, data.sampling_weights)
+    log_odds = class_log_odds(data, loss)
+    for at, key in enumerate(data.tasks):
+        if key in log_odds:
             for head in model.heads.values():
                 *_, bias = head.parameters()
-                bias.split(list(model.classes.values()))[at].copy_(torch.from_numpy(frequencies).logit())
+                bias.split(list(model.classes.values()))[at].copy_(log_odds[key])
+
+
+def class_log_odds(data: RunData, loss: LossConfig) -> dict[str, torch.Tensor]:
+    """Return these log-odds by task key, float32 (classes), for the tasks whose heads start at them."""
+    if loss.multi_label != "sum" or loss.callable is not None or not isinstance(data.train, StoredClipDataset):
+        return {}
+    labels = data.train.index.labels
+    return {
+        key: torch.from_numpy(class_frequencies(labels[key], task, data.sampling_weights)).logit().float()
+        for key, task in data.tasks.items()
+        if task.kind == "multi"
+    }

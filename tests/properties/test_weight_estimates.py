@@ -1,6 +1,7 @@
 """An estimate is the paper's Algorithm 1: O, G and the weights are those of probes that these tests train."""
 
 import itertools
+import math
 import random
 from dataclasses import replace
 
@@ -73,12 +74,15 @@ def train_probe(start, branch, data, config, epochs):
     return models
 
 
-def assert_estimate(record, probes, key, data, blend):
+def assert_estimate(record, probes, key, data, blend, *, is_untrained):
     for at, (branch, models) in enumerate(probes.items()):
         heldout = np.array([measure(model, data.heldout, (key, branch), blend) for model in models])
         train = np.array([measure(model, data.train.take(data.train_slice), (key, branch), blend) for model in models])
         end = record.end_epochs[at]
         assert end == len(models) - 1 if blend.probe_end == "last" else heldout[end] < heldout[1:].min() + TOLERANCE
+        guessing = math.log(len(data.tasks[key].classes) if data.tasks[key].kind == "single" else 2)
+        if is_untrained and blend.measure == "loss" and min(heldout[0], train[0]) > 1.1 * guessing:
+            heldout[0] = train[0] = guessing
         gap = heldout - train
         assert record.generalization[at] == pytest.approx(heldout[0] - heldout[end], abs=TOLERANCE)
         assert record.overfitting[at] == pytest.approx(gap[end] - gap[0], abs=TOLERANCE)
@@ -105,11 +109,12 @@ def assert_plain_run(directory, method, data, config):
             probes = dict.fromkeys(branches, checkpoints[since:]) if number else {}
         else:
             probed = super_epochs[max(0, number - blend.staleness)]
+            since = probed.start
             probes = {name: train_probe(checkpoints[probed.start], name, data, config, probed) for name in branches}
         for key in data.tasks if probes else ():
             record = next(records)
             assert record.epoch == epochs.start
-            assert_estimate(record, probes, key, data, blend)
+            assert_estimate(record, probes, key, data, blend, is_untrained=since == 0)
             weights |= {(key, branch): weight for branch, weight in zip(branches, record.weights, strict=True)}
         scaled = {head: weight * (len(branches) if blend.scale == "heads" else 1) for head, weight in weights.items()}
         for epoch in epochs:

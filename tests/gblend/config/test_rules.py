@@ -11,13 +11,15 @@ TODAY = gb.TrainConfig(name="")
 
 
 def test_former_values_are_those_that_earlier_work_has_stored_in_this_order():
-    of_9 = [("model.flow_first_layer", "frozen"), ("input.segment_flow", "own-segments"), ("stack_sum", "one")]
+    of_10 = [("untrained_start", "measured")]
+    of_9 = [("model.flow_first_layer", "frozen"), ("input.segment_flow", "own-segments"), ("stack_sum", "one"), *of_10]
     of_8 = [("pass_windows", "repeated"), *of_9]
     of_7 = [("model.fused_dropout_position", "before-projection"), *of_8]
     names = ["keep_epoch_0", "stand_in", "default_windows", "model.fitted_features", "model.block_order"]
     of_6 = [*zip(names, ["if-better", "always", "encoders", "eval", "forward"], strict=True), *of_7]
     of_5 = [*zip(names, ["never", "never", "recipe", "train", "registered"], strict=True), *of_7]
-    assert [[*former_rules(version).items()] for version in range(1, 11)] == [*[of_5] * 5, of_6, of_7, of_8, of_9, []]
+    expected = [*[of_5] * 5, of_6, of_7, of_8, of_9, of_10, []]
+    assert [[*former_rules(version).items()] for version in range(1, 12)] == expected
 
 
 @pytest.mark.parametrize("name", RULES)
@@ -49,7 +51,8 @@ def test_a_rule_without_a_flag_takes_no_other_value(name):
     ],
 )
 def test_a_rule_is_idle_unless_the_settings_use_it(settings, applying):
-    assert RULES.keys() - idle_rules(TODAY.with_settings(settings).to_json()) == {"stack_sum", *applying}
+    always = {"stack_sum", "untrained_start"}
+    assert RULES.keys() - idle_rules(TODAY.with_settings(settings).to_json()) == always | applying
 
 
 def test_balanced_sampling_has_never_repeated_its_windows():
