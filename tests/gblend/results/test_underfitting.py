@@ -57,3 +57,18 @@ def test_a_head_that_learns_or_is_not_trained_gets_none(method, settings, tmp_pa
     run = fit(tmp_path, method, settings)
     assert run.history[-1].train["a"].value > 0.9
     assert underfitting(run) == ""
+
+
+def test_a_fused_head_that_an_estimate_has_starved_points_to_the_stack(tmp_path):
+    run = fit(tmp_path, "tracked", {"predict_by": "fused"})
+
+    def note(*, weight=0.05, fused=0.8, stack=0.9, predict_by="fused"):
+        first = replace(run.estimates[0], weights=(0.9 - weight, 0.1, weight))
+        predictions = replace(run.result.predictions, scores={"val": {"stack": score(stack)}})
+        result = replace(
+            run.result, scores={"val": {"fused": score(fused)}}, predictions=predictions, predict_by=predict_by
+        )
+        return underfitting(replace(run, result=result, estimates=(first,)))
+
+    assert all(text in note() for text in ("0.05", "0.800", "0.900", "--predict-by stack"))
+    assert note(weight=0.1) == note(fused=0.81) == note(predict_by="stack") == ""
