@@ -4,7 +4,6 @@ import os
 from collections.abc import Callable, Mapping
 from dataclasses import dataclass
 
-from gblend.config.settings import flatten_settings
 from gblend.config.settings_file import SettingsFile, read_settings_file
 from gblend.config.train_config import TrainConfig
 from gblend.config.versions import BASE_RECIPE, VERSION, VERSION_KEY, rules_to_repeat, upgrade_settings
@@ -71,7 +70,7 @@ def read_recipe(path: str, recipes: Mapping[str, Callable[[], TrainConfig]]) -> 
         require(seed is None or type(seed) is int, "seed", "a whole number", repr(seed))
         # What an earlier release lacked had the default of its field. Since version 5, the upgrade names those.
         start = recipes[base]() if base in recipes and settings[VERSION_KEY] >= 5 else TrainConfig(name="")
-        changes = flatten_settings({name: value for name, value in settings.items() if name not in OF_ONE_RUN})
+        changes = {name: value for name, value in settings.items() if name not in OF_ONE_RUN}
         return StoredRecipe(
             config=start.with_settings(changes | rules_to_repeat(versioned)),
             method=method,

@@ -92,7 +92,7 @@ SMALL_CPU = gb.recipes.small_cpu().with_settings({"epochs": 2, "blend.first_epoc
 @pytest.mark.parametrize(
     ("config", "settings"),
     [
-        (SMALL_CPU, {"loss.class_weights": "balanced"}),
+        (SMALL_CPU, {"loss.class_weights": "balanced", "blend.holdout_share": 0.0}),
         (FEATURES, {"loss.label_smoothing": 0.3}),
         (FEATURES, {"model.head_init": "regression", "loss.class_weights": "balanced"}),
         (FEATURES, {"blend.start": "uni", "loss.label_smoothing": 0.1, "loss.class_weights": "balanced"}),
@@ -104,7 +104,7 @@ SMALL_CPU = gb.recipes.small_cpu().with_settings({"epochs": 2, "blend.first_epoc
 )
 def test_where_the_rule_does_not_fire_no_bit_changes(config, settings, wide_data, tmp_path):
     for name, rule in {"new": {}, "former": MEASURED}.items():
-        gb.fit(wide_data, config.with_settings(settings | rule), method="online", out=tmp_path / name)
+        gb.fit(wide_data, config.with_settings(settings | rule), method="online", seed=1, out=tmp_path / name)
     assert history_of(tmp_path / "new")[0].guessing
     assert not history_of(tmp_path / "former")[0].guessing
     assert (tmp_path / "new/weights.jsonl").read_bytes() == (tmp_path / "former/weights.jsonl").read_bytes()
