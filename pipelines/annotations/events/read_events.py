@@ -1,6 +1,5 @@
 """Read the events of an annotation tool. The content tells which one it is."""
 
-import codecs
 import re
 from collections.abc import Sequence
 from dataclasses import replace
@@ -28,7 +27,7 @@ from gblend.pipelines.annotations.notes import ColumnsNote
 from gblend.pipelines.annotations.splits import named_split
 from gblend.pipelines.annotations.table import BadRows, check_bad_rows
 from gblend.pipelines.annotations.table_files import is_typed_table
-from gblend.pipelines.annotations.text_files import counted, lines, open_texts, table_rows
+from gblend.pipelines.annotations.text_files import counted, lines, open_texts, table_rows, text_lines
 from gblend.pipelines.media.names import is_table
 from gblend.pipelines.media.root import MediaRoot
 from gblend.schemas.task import UNCLEAR_EVENT
@@ -139,17 +138,28 @@ def _remove_signatures(events: EventList) -> None:
 
 def _is_blank(path: str) -> bool:
     """Whether a file has no text, or an empty list of JSON."""
-    if is_directory(path) or (Store(path).size("") or 0) > 1024:
+    if is_directory(path) or is_typed_table(path) or (Store(path).size("") or 0) > 1024:
         return False
-    return read_bytes(path).removeprefix(codecs.BOM_UTF8).strip() in (b"", b"[]")
+    if not read_bytes(path).strip():  # `open_texts` refuses an empty file.
+        return True
+    with open_texts([path]) as texts:
+        return "".join(lines(texts[path], what=path)).strip() in ("", "[]")
 
 
 def _class_names(path: str) -> dict[str, str]:
     """Return the names of AudioSet's classes by their codes, if the file lists them (``mid_to_display_name.tsv``)."""
-    text = read_bytes(path) if path.endswith(".tsv") else b""
-    if not re.match(rb"/\w/\w+\t[^\t\n]+\n", text):
+    if not path.endswith(".tsv") or _is_blank(path):
         return {}
-    return dict(line.split("\t", 1) for line in text.decode().splitlines())
+    names = {}
+    with open_texts([path]) as texts:
+        for number, line in text_lines(texts[path], what=path):
+            if row := re.fullmatch(r"(/\w/\w+)\t([^\t]+)", line):
+                names[row[1]] = row[2]
+            elif not names:
+                break
+            else:
+                raise InputError(f"{path}, line {number} must be the code of a class, a tab and its name, got {line!r}")
+    return names
 
 
 def _read_file(path: str, *, video: str, videos: SourceVideos, tiers: Sequence[str]) -> EventList:

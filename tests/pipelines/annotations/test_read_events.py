@@ -7,6 +7,7 @@ import pyarrow.parquet as pq
 import pytest
 
 from gblend.detection.event_files import FORMAT_OF, format_events
+from gblend.errors import InputError
 from gblend.pipelines.annotations import SourceVideos, read_events
 from gblend.pipelines.decoding.clip_types import VideoLength
 from gblend.schemas.task import Event
@@ -197,11 +198,31 @@ def test_a_folder_has_a_file_for_each_video(tmp_path, videos):
     assert len(found.events) == 2
 
 
-def test_the_files_of_audioset_name_splits_and_classes(tmp_path):
+@pytest.mark.parametrize("encoding", ["utf-8", "utf-8-sig", "utf-16", "utf-32"])
+@pytest.mark.parametrize(("name", "text"), [("b.txt", "\r\n"), ("b.tsv", ""), ("b.json", "[]")])
+def test_a_blank_file_in_any_encoding_is_a_video_without_events(name, text, encoding, tmp_path, videos):
+    (tmp_path / "a.txt").write_text(SAMPLES["a.txt"])
+    (tmp_path / name).write_bytes(text.encode(encoding))
+    found = read_events(str(tmp_path), videos=videos)
+    assert (sorted(found.videos), len(found.events)) == (["a", "b"], 2)
+
+
+@pytest.mark.parametrize(
+    ("contents", "message"),
+    [("/m/01\tCafé\n".encode("cp1252"), "line 1 is not UTF-8"), (b"/m/01\tDog\n/m/02\n", "line 2 must be the code")],
+)
+def test_a_damaged_list_of_classes_gets_one_line(contents, message, tmp_path, videos):
+    (tmp_path / "mid_to_display_name.tsv").write_bytes(contents)
+    with pytest.raises(InputError, match=message):
+        read_events(str(tmp_path), videos=videos)
+
+
+@pytest.mark.parametrize("encoding", ["utf-8", "utf-8-sig", "utf-16"])
+def test_the_files_of_audioset_name_splits_and_classes(encoding, tmp_path):
     header = "segment_id\tstart_time_seconds\tend_time_seconds\tlabel\n"
     (tmp_path / "audioset_train_strong.tsv").write_text(f"{header}-aaaaaaaaaa_30000\t1\t3\t/m/0bt9lr\n")
     (tmp_path / "audioset_eval_strong.tsv").write_text(f"{header}baaaaaaaaaa_0\t1\t3\t/m/01yrx\n")
-    (tmp_path / "mid_to_display_name.tsv").write_text("/m/0bt9lr\tDog\n/m/01yrx\tCat\n")
+    (tmp_path / "mid_to_display_name.tsv").write_text("/m/0bt9lr\tDog\r\n/m/01yrx\tCat\r\n\r\n", encoding=encoding)
     videos = SourceVideos(["Y-aaaaaaaaaa_30000_40000.wav", "baaaaaaaaaa.mp4"])
     found = read_events(str(tmp_path), videos=videos)
     assert {videos.find(video): split for video, split in found.videos.items()} == {
