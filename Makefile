@@ -78,8 +78,8 @@ test-deep: venv
 	GBLEND_TYPE_CHECKS=0 GBLEND_DEEP_SEED=$$seed \
 	$(VENV)/bin/python -m pytest -n 2 --timeout 0 --hypothesis-seed $$seed $(or $(TESTS),tests/properties)
 
-# Programs written against earlier releases, and data stored with them, must work with this one. `make test` has the
-# oldest and the newest release.
+# Programs that follow the manual of the newest release, and what any release has stored, must work with this source.
+# `make test` has the stored work of the oldest and the newest release.
 compat: venv
 	$(VENV)/bin/python -m pytest tests/releases
 

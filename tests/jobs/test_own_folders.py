@@ -57,9 +57,8 @@ def test_the_wheel_has_every_module_and_template(packages):
         found = [Path(folder, name) for folder, _, names in os.walk(root, followlinks=True) for name in names]
         return {str(path.relative_to(root)) for path in found if path.suffix in (".py", ".pyi", ".jinja")}
 
-    # The aliases are packages of their own.
-    expected = {name for name in files(ROOT / "gblend") if not name.startswith("aliases/") or name.count("/") == 1}
-    assert files(packages / "gblend") == expected - {"jobs/cluster/environment/setup.py"}  # It runs in a clone.
+    expected = files(ROOT / "gblend") - {"jobs/cluster/environment/setup.py"}  # It runs in a clone.
+    assert files(packages / "gblend") == expected
 
 
 @pytest.mark.release
@@ -71,7 +70,7 @@ def test_training_works_beside_them(packages, tmp_path):
     assert read_run(str(tmp_path / "run")).result.epochs == 1
 
 
-def test_the_old_import_names_work_where_the_user_has_no_such_folder(packages, tmp_path):
-    program = "import jobs.recipes, schemas, gblend.schemas; print(schemas.FeatureSpec is gblend.schemas.FeatureSpec)"
+def test_the_wheel_has_one_package_whose_import_adds_no_finder(packages, tmp_path):
+    assert next(packages.glob("gblend-*.dist-info/top_level.txt")).read_text().split() == ["gblend"]
+    program = "import sys; before = [*sys.meta_path]; import gblend; print(sys.meta_path == before)"
     assert run(packages, "-c", program, cwd=tmp_path) == "True\n"
-    assert "usage: gblend train" in run(packages, "-m", "jobs.train", "--help", cwd=tmp_path)

@@ -70,13 +70,13 @@ def describe_names(path, members=()):
 
 def help_text(command):
     with mock.patch.dict(os.environ, COLUMNS="100"), redirect_stdout(io.StringIO()) as text:
-        importlib.import_module("jobs.cli").main([*command.split(), "--help"])
+        importlib.import_module("gblend.jobs.cli").main([*command.split(), "--help"])
     return text.getvalue()
 
 
 def commands():
     """Yield every job with each of its recipes or subcommands."""
-    for job in importlib.import_module("jobs.cli").JOBS:
+    for job in importlib.import_module("gblend.jobs.cli").JOBS:
         variants = re.search(r"(?:recipes: |\{)([\w, -]+)\}?$", help_text(job).splitlines()[0])
         yield from (f"{job} {each.strip()}" for each in variants[1].split(",")) if variants else [job]
 

@@ -22,14 +22,6 @@ PREVIOUS_RELEASE = "ebf606a"
 
 PACKAGES = ("gblend", "jobs", "pipelines", "schemas")
 
-FORMER_TEST_LIBRARIES = ("soundfile==0.14.0",)
-"""The tests up to 0.12.0 import them, and these releases pin them. They stay out of .venv, which must work without
-system packages."""
-
-PIP_INSTALL = (sys.executable, "-m", "pip", "install", "--quiet", "--no-deps")
-"""Of all indexes, pip takes the wheel that contains libsndfile, and uv may take one that does not. The dependencies are
-in .venv, and a second copy would hide their pinned versions."""
-
 
 def only_documented(source, documented):
     """Return a test file without the statements that depend on names of gblend whose last part is not documented."""
@@ -73,11 +65,7 @@ def run_tests(commit=PREVIOUS_RELEASE, *pytest_arguments):
         code = Path(scratch, "code")
         subprocess.run(["git", "clone", "--quiet", "--no-checkout", ROOT, code], check=True)
         subprocess.run(["git", "checkout", "--quiet", commit], cwd=code, check=True)
-        libraries = Path(scratch, "libraries")
-        pins = (code / "constraints.txt").read_text().split()
-        if needed := [library for library in FORMER_TEST_LIBRARIES if library in pins]:
-            subprocess.run([*PIP_INSTALL, "--target", libraries, *needed], check=True)
-        options = {"cwd": code, "env": os.environ | {"PYTHONPATH": f"{code}{os.pathsep}{libraries}"}}
+        options = {"cwd": code, "env": os.environ | {"PYTHONPATH": str(code)}}
         release = json.loads(
             subprocess.check_output([sys.executable, Path(__file__).with_name("interface.py"), code], **options)
         )

@@ -1,4 +1,4 @@
-"""Programs for earlier releases keep working, and what these releases stored opens. See `add_release.py`."""
+"""Programs for the newest release keep working, and what any release stored opens. See `add_release.py`."""
 
 import functools
 import json
@@ -39,6 +39,9 @@ FORMATS = {
 OLDEST, *BETWEEN, NEWEST = FORMATS
 CHANGED_DEFAULTS = json.loads((ROOT / "tests/changed_defaults.json").read_text())
 
+NOT_IN_THE_MANUAL = ("gblend.EncodersConfig.places", "gblend.FeatureSpec.without_places", "gblend.LogmelSpec.numbers")
+"""Members that the archive of 0.14.0 lists, although its built reference omits them."""
+
 flags_today = functools.cache(interface.flags)
 
 
@@ -53,6 +56,13 @@ def release(request, tmp_path, monkeypatch):
     monkeypatch.chdir(tmp_path)
     assert read("data/dataset.json")["format_version"] == FORMATS[request.param]
     return read("release.json")
+
+
+@pytest.fixture
+def newest(tmp_path):
+    """The description of the newest release, whose documented names and flags are promised."""
+    unpack_release(NEWEST, tmp_path)
+    return read(tmp_path / "release.json")
 
 
 def is_declared(name, release):
@@ -83,10 +93,12 @@ def test_releases_move_into_the_solid_archive_with_every_file_unchanged(tmp_path
         assert unpacked == {name: commit.encode() + contents for name, contents in files.items()}
 
 
-def test_documented_names_take_the_same_arguments(release):
-    assert len(release["names"]) > 300
+def test_documented_names_take_the_same_arguments(newest):
+    assert len(newest["names"]) > 300
     broken = []
-    for path, before in release["names"].items():
+    for path, before in newest["names"].items():
+        if path in NOT_IN_THE_MANUAL:
+            continue
         try:
             now = interface.parameters(interface.resolve(path))
         except (ImportError, AttributeError):
@@ -96,7 +108,7 @@ def test_documented_names_take_the_same_arguments(release):
             continue
         broken += [f"{path} needs {name}" for name in now.keys() - before if now[name]["default"] == interface.REQUIRED]
         for name, was in before.items():
-            may_change = name == "format_version" or is_declared(f"{path}.{name}", release)
+            may_change = name == "format_version" or is_declared(f"{path}.{name}", newest)
             if name not in now or was["position"] not in (None, now[name]["position"]):
                 broken.append(f"{path} has lost or moved {name}")
             elif was["default"] not in (interface.REQUIRED, now[name]["default"]) and not may_change:
@@ -104,14 +116,14 @@ def test_documented_names_take_the_same_arguments(release):
     assert broken == []
 
 
-def test_flags_remain_with_their_defaults(release):
-    assert len(release["flags"]["train small-cpu"]) > 80
+def test_flags_remain_with_their_defaults(newest):
+    assert len(newest["flags"]["train small-cpu"]) > 80
     broken = []
-    for command, before in release["flags"].items():
+    for command, before in newest["flags"].items():
         now = flags_today(command)
         broken += [f"{command} needs {flag}" for flag in now.keys() - before if now[flag] == interface.REQUIRED]
         for flag, default in before.items():
-            may_change = default == interface.REQUIRED or is_declared(f"gblend {command.split()[0]} {flag}", release)
+            may_change = default == interface.REQUIRED or is_declared(f"gblend {command.split()[0]} {flag}", newest)
             if flag not in now or not (now[flag] == default or may_change):
                 broken.append(f"{command} {flag} is {now.get(flag, 'gone')}, and was {default}")
     assert broken == []

@@ -26,9 +26,9 @@ ACTORS = ("gblend.workers", "gblend.pipelines.ray_rows", "gblend.pipelines.row_a
 BEARTYPE = BeartypeConf(
     is_pep484_tower=True,  # An int is a float.
     claw_is_pep526=False,
-    # Python itself calls the aliases, the command line reads the annotations of jobs, and searches have generic ones.
+    # The command line reads the annotations of jobs, and searches have generic ones.
     # The check of nodes is pickled by value.
-    claw_skip_package_names=("gblend.aliases", "gblend.jobs", "gblend.search", "gblend.process.node_check"),
+    claw_skip_package_names=("gblend.jobs", "gblend.search", "gblend.process.node_check"),
     violation_type=TypeError,
 )
 

@@ -6,7 +6,7 @@ import pytest
 import torch
 
 from gblend.config import InputConfig
-from gblend.data.choose_window import Views, Window, choose_window, window_audio_mask
+from gblend.data.choose_window import Views, Window, choose_window
 from gblend.data.inputs import RGB_MEAN, RGB_STD, cut_window, to_inputs, window_spec
 from gblend.data.stored_clip import StoredClip
 from gblend.schemas import FeatureSpec, FlowSpec, LogmelSpec, RgbSpec
@@ -152,17 +152,6 @@ def test_padding_after_the_log_mel_is_the_silence_of_the_recipe(recipe, alignmen
     assert got.shape == (40, spec.logmel.mels)
     np.testing.assert_array_equal(got[:20], 1.5)
     np.testing.assert_array_equal(got[20:], spec.logmel.silence)
-
-
-def test_the_part_of_a_window_before_the_audio_track_starts_is_padding():
-    clip = StoredClip(logmel=np.zeros((100, 40), np.float16), audio_start_s=0.65, audio_end_s=0.8)
-    config = InputConfig(frames=4, crop_px=8, mel_frames=40)
-    mask = window_audio_mask(clip, at(start=5), config, RAW)  # 0.5 s to 0.9 s, a frame every 10 ms
-    assert np.flatnonzero(mask).tolist() == list(range(15, 30))
-
-
-def test_a_clip_without_audio_has_only_padding():
-    assert not window_audio_mask(StoredClip(), at(), InputConfig(mel_frames=5), RAW).any()
 
 
 @pytest.mark.parametrize(

@@ -29,7 +29,7 @@ def test_no_other_module_has_the_name_of_a_method():
     found = {}
     for path in (path for folder in ("gblend", "jobs", "pipelines") for path in (ROOT / folder).rglob("*.py")):
         name = path.resolve().relative_to(ROOT.resolve()).as_posix()
-        if not name.startswith(("gblend/methods/", "gblend/aliases/")):
+        if not name.startswith("gblend/methods/"):
             texts = {node.value for node in ast.walk(ast.parse(path.read_text())) if isinstance(node, ast.Constant)}
             names = {text for text in texts if text in BUILT_IN or str(text).startswith("uni:")}
             found[name] = names - OTHER_MEANINGS.get(name, set())

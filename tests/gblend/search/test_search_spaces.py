@@ -9,7 +9,6 @@ import pytest
 from gblend.methods import check_methods
 from gblend.recipes import RECIPES, small_cpu
 from gblend.schedule import super_epochs
-from gblend.search import search_spaces
 from gblend.search.sampling import grid_points, random_points
 from gblend.search.search_spaces import SPACES, blends, schedules, weights
 
@@ -79,19 +78,6 @@ def test_the_end_of_probes_is_drawn_only_if_a_probe_has_several_epochs():
         assert ("blend.probe_end" in point) == chooses
         seen.add(chooses)
     assert seen == {True, False}
-
-
-def test_a_space_may_be_added_to_the_table_of_spaces_as_earlier_manuals_showed(monkeypatch):
-    def mine(draw, config, heads):
-        settings = {"blend.first_epochs": draw.integer("blend.first_epochs", 1, config.epochs - 1)}
-        return search_spaces.TrialConfig(
-            method="online", settings={**settings, **search_spaces.learning_rate(draw, config)}
-        )
-
-    monkeypatch.setitem(SPACES, "mine", mine)
-    config = short(6)
-    for sample in random_points(space_of(config, space=search_spaces.find_space("mine")), seed=0, count=25):
-        check_methods([sample.output.method], ("rgb", "logmel"), sample.output.config(config))
 
 
 @pytest.mark.parametrize("name", RECIPES)

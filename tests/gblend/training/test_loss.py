@@ -11,8 +11,9 @@ import torch.nn.functional as F
 
 import gblend
 from gblend.config import LossConfig
+from gblend.methods.uncertainty import LearnedWeights
 from gblend.schemas import Task
-from gblend.training.loss import LearnedWeights, blended_loss, class_weights_of, clip_losses
+from gblend.training.loss import blended_loss, class_weights_of, clip_losses
 from tests.support.paths import ROOT
 
 CPU = torch.device("cpu")

@@ -3,8 +3,8 @@ import io
 
 import pytest
 
-from gblend.pipelines.annotations import epic_kitchens as epic
 from gblend.pipelines.build_manifest import build_manifest
+from gblend.pipelines.sources import epic_kitchens as epic
 
 VERBS = epic.Classes(edition="100", keys=("take", "put"), what="verbs")
 NOUNS = epic.Classes(edition="100", keys=("tap", "cup"), what="nouns")

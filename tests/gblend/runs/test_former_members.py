@@ -1,19 +1,9 @@
-"""Programs for 0.5.0 that use more than the names in the reference of that release."""
-
-import inspect
-from dataclasses import asdict, replace
+"""A callback reads members of `Trainer` that the reference lists, and that gblend itself no longer uses."""
 
 import gblend as gb
 from tests.support.feature_tables import CLASSES, SPLITS, noisy_vectors
 
 CONFIG = gb.recipes.features().with_settings({"epochs": 1, "min_epoch_steps": 0, "model.tensor_width": 8})
-
-
-def test_an_input_config_is_made_again_from_its_fields():
-    window = gb.InputConfig(transforms=gb.TransformsConfig(other={"a": "torch:relu"}))
-    again = object.__new__(gb.InputConfig)
-    inspect.unwrap(gb.InputConfig.__init__)(again, **{**asdict(window), "frames": 4})  # Without the tests' type checks.
-    assert again == replace(window, frames=4)
 
 
 def test_a_callback_reads_the_former_members_of_the_trainer(tmp_path):
