@@ -31,7 +31,7 @@ from gblend.inference.feature_prediction import clips_of_table
 from gblend.inference.inputs.sources import Source
 from gblend.inference.loaded_model import LoadedModel
 from gblend.inference.prediction import Prediction
-from gblend.inference.unread_audio import UNREAD_AUDIO
+from gblend.inference.unread_audio import unread_audio_text
 from gblend.pipelines.annotations.notes import LeftOutNote
 from gblend.pipelines.decoding.clip_types import ClipFailure, ClipRequest, DecodeJob, SourceRequest
 from gblend.pipelines.feature_table import FeatureTable
@@ -181,7 +181,7 @@ def evaluate_files(
     for note in notes:
         logger.warning(note)
     if unread := sum("unread-audio" in each.note_kinds for each in predictions):  # The prediction has logged it.
-        notes.append(f"In {unread} clips, {UNREAD_AUDIO}.")
+        notes.append(f"In {unread} clips, {unread_audio_text(trained)}.")
     for text in dict.fromkeys(warning.text for each in expected for warning in each.warnings):
         logging.getLogger(RESULT).warning(text)
 

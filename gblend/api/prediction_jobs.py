@@ -46,7 +46,7 @@ def predict_inputs(inputs: Inputs, model: LoadedModel, job: DecodeJob, views: Vi
     # With the tasks, a table of nothing but failed clips has the columns of any other.
     tasks = model.trained.inputs.by_key
     predictions = (each if each.tasks else replace(each, tasks=tasks) for each in predictions)
-    return with_progress(predictions, model.trained.model.modalities, inputs.total)
+    return with_progress(predictions, model.trained, inputs.total)
 
 
 def write_predictions(

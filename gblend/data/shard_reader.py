@@ -81,12 +81,15 @@ class ClipReader:
                 values[part.start : part.stop] = files[name].read_images(row, part)
         return clip
 
-    def audio_span_s(self, shard: str, row: int, modality: str) -> tuple[float, float]:
-        """Return the start and the end of the audio of a clip that has some. This reads none of its values."""
+    def audio_span_s(self, shard: str, row: int, modality: str) -> tuple[float, float] | None:
+        """Return the start and the end of the stored audio of a clip, without reading its values.
+
+        None if it has none, as a clip that had left the manifest before the modality was added.
+        """
         file = self.file(shard, modality)
         stored = file.entry(row) if isinstance(file, RangeFile) else file.get_batch(row)
         start_s, end_s = (stored[name][0].as_py() for name in AUDIO_SPAN)
-        return start_s, end_s
+        return None if start_s is None else (start_s, end_s)
 
     def file(self, shard: str, modality: str) -> ClipFile:
         """Return the open file of a modality."""

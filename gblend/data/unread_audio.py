@@ -63,6 +63,16 @@ class StartOfAudio:
         excerpts_s = float((modality == "waveform" and spec.waveform.max_duration_s) or math.inf)
         return cls(modality=modality, length_s=min(audio_length_s(config, spec), excerpts_s), excerpts_s=excerpts_s)
 
+    @property
+    def cause(self) -> str:
+        """Why the model reads no more, for a note."""
+        if self.excerpts_s == math.inf:
+            return f"--input.mel-alignment clip takes only {self.length_s:g} s from the start"
+        return (
+            f"a clip above {self.excerpts_s:g} s is cut to excerpts of that length (--waveform.max-duration-s), and "
+            f"--input.mel-alignment clip takes only {self.length_s:g} s of what is left"
+        )
+
     def covers(self, duration_s: float) -> bool:
         """Return whether a clip of this length is read whole, or nearly."""
         return self.length_s >= NEARLY_WHOLE * duration_s
@@ -107,11 +117,13 @@ def unread_audio_notes(
     unread = sum(int(masks[shard][list(rows)].sum()) for shard, rows in rows_by_shard.items())
     if not unread:
         return []
-    flag = "--waveform.max-duration-s" if start.length_s == start.excerpts_s else "--input.mel-frames"
+    longer = "--input.mel-frames for a new run"
+    if start.excerpts_s < math.inf:  # Either flag alone leaves the limit of the other.
+        longer = "both --waveform.max-duration-s and --input.mel-frames for a new dataset and run"
     return [
         f"In {unread} of {sum(map(len, rows_by_shard.values()))} clips with audio, the model reads less than half of "
-        f"it, because --input.mel-alignment clip takes only {start.length_s:g} s from the start; raise {flag} for a "
-        "new run, or cut the clips into shorter ones."
+        f"it, because {start.cause}; cut the clips into shorter ones, or, if the encoder takes longer audio, raise "
+        f"{longer}."
     ]
 
 
@@ -127,7 +139,8 @@ def _scan_shard(start: StartOfAudio, reader: ClipReader, shard: str) -> np.ndarr
     has_audio = clips["has_audio"].to_pylist()
     is_unread = np.zeros(len(clips), dtype=bool)
     for row, duration_s in enumerate(clips["duration_s"].to_pylist()):
-        if has_audio[row] and not start.covers(duration_s):  # So the features of short clips are not opened.
-            span_s = reader.audio_span_s(shard, row, start.modality)
+        if not has_audio[row] or start.covers(duration_s):  # So the features of short clips are not opened.
+            continue
+        if span_s := reader.audio_span_s(shard, row, start.modality):
             is_unread[row] = start.measure(span_s, duration_s=duration_s).is_less_than_half
     return is_unread

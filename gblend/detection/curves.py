@@ -107,7 +107,7 @@ def predict_curves(
                 failures[part.start_s] = part.outcome
                 continue
             length_s = max(length_s, part.start_s + part.outcome.presence["duration_s"])
-            notes |= dict.fromkeys(str(note) for note in part.outcome.notes if note.kind != "cut-at-end")
+            notes |= dict.fromkeys(str(note) for note in part.outcome.notes_for_model if note.kind != "cut-at-end")
             if trained.inputs.masks_silence:
                 notes |= dict.fromkeys(audio_notes([part.outcome], trained).values())
             if watch is not None:

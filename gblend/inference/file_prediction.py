@@ -22,7 +22,7 @@ from gblend.inference.loaded_model import LoadedModel
 from gblend.inference.muted_audio import audio_notes
 from gblend.inference.needed_modalities import UNRELIABLE, needed_modality_note
 from gblend.inference.prediction import Prediction, prediction_of
-from gblend.inference.unread_audio import UNREAD_AUDIO, unread_audio_note
+from gblend.inference.unread_audio import unread_audio_note, unread_audio_text
 from gblend.pipelines.decoding.clip_types import (
     SPARSE_LIMITS,
     ClipFailure,
@@ -46,7 +46,6 @@ COUNTED_NOTES = {
     "damaged": "the media are damaged, so the prediction is for the part that could be read",
     "clipped-audio": CLIPPED_AUDIO,
     "repaired": "decoding has repaired or left out something, which their notes name",
-    "unread-audio": UNREAD_AUDIO,
     "no-speech": NO_SPEECH,
     "silent-audio": "the audio is silent",
     "without-audio": "there is no audio to read, so the other modalities predict",
@@ -161,12 +160,13 @@ def _broken(model: LoadedModel, when: str, why: str) -> JobError:
 
 
 def with_progress(
-    predictions: Iterable[Prediction], modalities: Sequence[str], total: int | None
+    predictions: Iterable[Prediction], trained: TrainedNetwork, total: int | None
 ) -> Iterator[Prediction]:
     """Yield the predictions while showing the progress.
 
-    At the end, log how many clips lack one of the modalities.
+    At the end, log how many clips lack one of the model's modalities.
     """
+    modalities = trained.model.modalities
     good = 0
     bad = 0
     lacking = Counter[str]()
@@ -181,14 +181,14 @@ def with_progress(
                 bad += 1
             yield prediction
             bar.step(good + bad, total, f"{bad} failed" if bad else "")
-    log_note_counts(noted, files=good)
+    log_note_counts(noted, trained, files=good)
     for lack, count in lacking.items():
         logger.warning(f"{count} of {good} files have no prediction by {lack}")
 
 
-def log_note_counts(noted: Counter[str], *, files: int) -> None:
+def log_note_counts(noted: Counter[str], trained: TrainedNetwork, *, files: int) -> None:
     """Log how many of the predicted files have each kind of note."""
-    for kind, text in COUNTED_NOTES.items():
+    for kind, text in (COUNTED_NOTES | {"unread-audio": unread_audio_text(trained)}).items():
         if noted[kind]:
             logger.warning(f"in {noted[kind]} of {files} files {text}")
 

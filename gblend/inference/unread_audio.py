@@ -8,17 +8,20 @@ from gblend.inference.clip_windows import DecodedWindows, FileCut
 from gblend.pipelines.decoding.clip_types import EncodedClip
 from gblend.runs.trained_network import TrainedNetwork
 
-UNREAD_AUDIO = (
-    "the model reads less than half of the audio, because --input.mel-alignment clip takes only its start; "
-    "`gblend predict --stride-s` slides a window over the file"
-)
-"""For the line that counts such files."""
+
+def unread_audio_text(trained: TrainedNetwork) -> str:
+    """Return the cause and the remedy, for the line that counts such files. Empty for a model that reads all audio."""
+    if (start := _start_of(trained)) is None:
+        return ""
+    return (
+        f"the model reads less than half of the audio, because {start.cause}; `gblend predict --stride-s` slides a "
+        "window over the file"
+    )
 
 
 def unread_audio_note(decoded: EncodedClip | DecodedWindows, cut: FileCut | None, trained: TrainedNetwork) -> str:
     """Return the note, or an empty text. A model that also reads embeddings may have ``cut`` the file into windows."""
-    start = StartOfAudio.of(trained.model.modalities, trained.config.input, trained.inputs.features)
-    if start is None:
+    if (start := _start_of(trained)) is None:
         return ""
     if isinstance(decoded, DecodedWindows):
         read_s = sum(_measure(start, window).read_s for window in decoded.clips)
@@ -32,6 +35,10 @@ def unread_audio_note(decoded: EncodedClip | DecodedWindows, cut: FileCut | None
     if not audio.is_less_than_half:
         return ""
     return f"only {round(audio.read_s, 2):g} s of its {round(audio.total_s, 2):g} s of audio are read"
+
+
+def _start_of(trained: TrainedNetwork) -> StartOfAudio | None:
+    return StartOfAudio.of(trained.model.modalities, trained.config.input, trained.inputs.features)
 
 
 def _measure(start: StartOfAudio, clip: EncodedClip, starts_s: tuple[float, ...] = (0.0,)) -> AudioRead:

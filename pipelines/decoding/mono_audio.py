@@ -38,6 +38,9 @@ music cancel for moments."""
 FAR_BEYOND_FULL_SCALE = 1.5
 """Float audio that was made from a loud MP3 exceeds 1 by less. Clipping such peaks changes little."""
 
+LOUDEST_CLICK, MAX_CLICKS_FRACTION = 4.0, 0.01
+"""Up to this peak, so few samples beyond full scale are clicks, and no sign of a wrong scale."""
+
 SAMPLE_TYPES = {"u8": np.uint8, "s16": np.int16, "s32": np.int32, "s64": np.int64, "flt": np.float32, "dbl": np.float64}
 
 EVERY_NTH = 13
@@ -185,7 +188,8 @@ class AudioJoiner:
         # A damaged AAC packet can decode to NaN or to thousands; intact audio exceeds 1 by a little.
         np.nan_to_num(samples, copy=False, nan=0.0, posinf=0.0, neginf=0.0)
         # Neither peak is enough: resampling overshoots, and the pieces of the source reach beyond the clip.
-        self.is_clipped = self._source_peak > FAR_BEYOND_FULL_SCALE and peak_of(samples) > FAR_BEYOND_FULL_SCALE
+        if self._source_peak > FAR_BEYOND_FULL_SCALE and (peak := peak_of(samples)) > FAR_BEYOND_FULL_SCALE:
+            self.is_clipped = peak > LOUDEST_CLICK or bool(np.mean(np.abs(samples) > 1) > MAX_CLICKS_FRACTION)
         np.clip(samples, -1.0, 1.0, out=samples)
         return DecodedAudio(samples=samples, start_s=first / self._rate_hz, end_s=last / self._rate_hz)
 

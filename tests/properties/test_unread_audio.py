@@ -8,6 +8,7 @@ from dataclasses import dataclass, replace
 from pathlib import Path
 
 import fsspec
+import pyarrow.parquet as pq
 import pytest
 from torch import nn
 
@@ -16,6 +17,7 @@ from gblend.data import clip_lengths, unread_audio
 from gblend.data.choose_window import CENTRAL
 from gblend.data.dataset_summary import noted_clips, summarize_dataset
 from gblend.inference.formats import prediction_rows
+from gblend.jobs.cli import main
 from gblend.process.logs import redirect_log
 from gblend.runs.finished_runs import read_run
 from gblend.runs.unread_audio import long_audio_notes
@@ -161,6 +163,19 @@ def test_a_directory_of_predictions_counts_them_and_keeps_its_columns(trained, v
     assert table.column_names[-3:] == ["reason", "note", "probabilities"]
 
 
+@pytest.mark.parametrize("is_of_0_14", [False, True])
+def test_the_count_of_a_directory_covers_the_rows_that_it_keeps(is_of_0_14, trained, videos, tmp_path, lines):
+    names = random.Random(case_seed()).sample([name for name in CLIPS if name != "test/a/long.mkv"], 5)
+    jobs = [["test/a/long.mkv", *names[:3]], [*names[1:], "test/a/long.mkv"], [*names[1:], "test/a/long.mkv"]]
+    for job in jobs:
+        trained[0].write_predictions([videos / name for name in job], out=tmp_path, views=1)
+        for part in tmp_path.glob("part-*") if is_of_0_14 else ():
+            table = pq.ParquetFile(part).read()
+            metadata = {key: value for key, value in table.schema.metadata.items() if key != b"gblend.notes"}
+            pq.write_table(table.replace_schema_metadata(metadata), part)
+    assert counts_in(lines) == [(sum(CLIPS[name].is_noted for name in job), len(job)) for job in jobs]
+
+
 def test_training_counts_the_clips_once_and_keeps_the_note_with_the_run(trained, data, lines):
     run, logged = trained
     gb.fit(data, reading("rgb", "logmel"), out=run.path)
@@ -182,9 +197,50 @@ def test_excerpts_are_measured_against_the_clip(data, videos, tmp_path, lines):
     with gb.fit(data, config, out=tmp_path) as run:
         (long, half) = run.predict([videos / "test/a/long.mkv", videos / "test/a/half.mkv"])
         (events,) = run.detect_events([videos / "test/a/half.mkv"], stride_s=0.5)
-    assert events.notes == ("no video",)  # Only a prediction leaves it out for a model of audio alone.
+    assert events.notes == ()  # A model of audio alone misses no video.
     assert (long.note, half.note) == ("only 2 s of its 6 s of audio are read", "")
-    assert any("takes only 2 s" in line and "raise --waveform.max-duration-s" in line for line in lines)
+    of_training, of_prediction = [line for line in lines if COUNT.search(line)]
+    assert all("excerpts" in line and "start" not in line for line in (of_training, of_prediction))
+    assert "both --waveform.max-duration-s and --input.mel-frames" in of_training
+
+
+def test_the_remedy_for_excerpts_as_long_as_the_window_lets_the_model_read_more(videos, tmp_path):
+    manifest, notes = gb.Manifest.from_folder(videos, val=0.0), []
+    for length_s in (1, 2):
+        waveform = WaveformSpec(max_duration_s=length_s)
+        data = gb.preprocess(
+            manifest, out=tmp_path / f"{length_s}", modalities=["waveform"], waveform=waveform, max_cpus=1
+        )
+        config = reading("waveform").with_settings({"input.mel_frames": 100 * length_s})
+        with gb.fit(data, config, out=tmp_path / f"run-{length_s}") as run:
+            notes.append(run.predict([videos / "test/a/long.mkv"])[0].note)
+    assert notes == [f"only {length_s} s of its 6 s of audio are read" for length_s in (1, 2)]
+
+
+def test_a_clip_that_was_removed_before_audio_was_added_is_not_counted(videos, tmp_path, lines):
+    root = Path(shutil.copytree(videos, tmp_path / "videos"))
+    removed = random.Random(case_seed()).choice(
+        [name for name, clip in CLIPS.items() if clip.is_noted and clip.video_s]
+    )
+
+    def store(*modalities):
+        options = {"rgb": RgbSpec(fps=5.0, short_side_px=16), "max_cpus": 1}
+        return gb.preprocess(
+            gb.Manifest.from_folder(root, val=0.0), out=tmp_path / "data", modalities=modalities, **options
+        )
+
+    def count(path):
+        return counts_in(long_audio_notes("equal", CONFIG.input, gb.load_run_data(path, CONFIG)))
+
+    store("rgb")
+    (root / removed).unlink()
+    data = store("rgb", "logmel", "waveform")
+    fsspec.filesystem("memory").put(f"{data.path}/", "/unread-removed/", recursive=True)
+    assert count(data.path) == count("memory://unread-removed") == [(count_noted() - 1, len(CLIPS) - 2)]
+    data.embed("examples.custom_extractor:Pitch", name="pitch")
+    assert main(["inspect", data.path]) == 0
+    shutil.copy2(videos / removed, root / removed)
+    assert count(store("rgb", "logmel", "waveform").path) == [(count_noted(), len(CLIPS) - 1)]
 
 
 def test_a_model_that_also_reads_embeddings_counts_the_start_of_each_window(data, videos, tmp_path):

@@ -1,6 +1,6 @@
 """Which rows of a directory of predictions still hold for the clips of a job."""
 
-from collections import Counter, defaultdict
+from collections import defaultdict
 from collections.abc import Iterable, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from dataclasses import dataclass
@@ -11,6 +11,7 @@ import pyarrow as pa
 
 from gblend.inference.inputs.clip_keys import Clip
 from gblend.inference.parquet.directory import PredictionDirectory, write_part
+from gblend.inference.parquet.part_counts import COUNTED_KINDS, PartCounts, notes_metadata, with_counted_kinds
 from gblend.inference.parquet.upgrades import empty_rows, upgrade_keys
 from gblend.schemas.tables import REASONS
 from gblend.storage.files import REQUESTS_IN_FLIGHT
@@ -26,8 +27,8 @@ class StoredPart:
     name: str
     positions: list[int]
     """For each row, the position of its clip in the job; -1 if the clip is gone, or is predicted again."""
-    failed: Counter[str]
-    """Failed clips among the rows that stay, by reason."""
+    counts: PartCounts
+    """Of the rows that stay."""
     is_current: bool
     """Whether all rows stay as they are."""
 
@@ -53,7 +54,6 @@ def match_parts(directory: PredictionDirectory, clips: Sequence[Clip], *, limits
     for name, table in tables.items():
         same_limits = table.schema.metadata.get(LIMITS_KEY) == limits
         positions = list[int]()
-        failed = Counter[str]()
         is_current = True
         for row, key in zip(table.to_pylist(), keys[name], strict=True):
             same = None if row["row"] in empty[name] else waiting.get(key)
@@ -62,17 +62,22 @@ def match_parts(directory: PredictionDirectory, clips: Sequence[Clip], *, limits
                 is_current = False
                 continue
             positions.append(same.pop())
-            failed.update(filter(None, [row["reason"]]))
             is_current = is_current and _names_of(positions[-1], clips).items() <= row.items()
-        parts.append(StoredPart(name=name, positions=positions, failed=failed, is_current=is_current))
+        counts = PartCounts.of(_kept(table, positions))
+        parts.append(StoredPart(name=name, positions=positions, counts=counts, is_current=is_current))
     return parts
 
 
 def _read_rows(directory: PredictionDirectory, name: str) -> tuple[pa.Table, set[int]]:
     """Return a part without its probabilities, which are large, and its `empty_rows`."""
-    table = directory.read(name, ["row", "file", "clip_id", "start_s", "end_s", "label", "reason"])
+    table = directory.read(name, ["row", "file", "clip_id", "start_s", "end_s", "label", "reason", "note"])
     has_all_labels = not table["label"].filter(table["reason"].is_null()).null_count
     return table, set() if has_all_labels else empty_rows(directory.read(name))
+
+
+def _kept(part: pa.Table, positions: Sequence[int]) -> pa.Table:
+    """Return the rows of a part that stay, with the columns `COUNTED_KINDS`."""
+    return with_counted_kinds(part).filter(pa.array([position >= 0 for position in positions]))
 
 
 def _may_succeed(reason: str | None, clip: Clip, *, same_limits: bool) -> bool:
@@ -88,9 +93,10 @@ def _names_of(position: int, clips: Sequence[Clip]) -> dict[str, Any]:
 def update_part(directory: PredictionDirectory, part: StoredPart, clips: Sequence[Clip]) -> None:
     """Write a part again with the rows that stay, at the present positions of their clips."""
     kept = [position for position in part.positions if position >= 0]
-    table = directory.read(part.name).filter(pa.array([position >= 0 for position in part.positions]))
+    table = _kept(directory.read(part.name), part.positions)
     rows = [_names_of(position, clips) for position in kept]
     for name in rows[0]:
         column = pa.array([row[name] for row in rows], table[name].type)
         table = table.set_column(table.schema.get_field_index(name), name, column)
-    write_part(directory.store, part.name, table, keys_metadata(clips[position].key for position in kept))
+    metadata = keys_metadata(clips[position].key for position in kept) | notes_metadata(table)
+    write_part(directory.store, part.name, table.drop_columns([*COUNTED_KINDS]), metadata)

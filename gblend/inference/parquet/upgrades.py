@@ -56,6 +56,17 @@ def empty_rows(table: pa.Table) -> set[int]:
     return {row for column in probabilities for row in passed["row"].filter(column.is_null()).to_numpy().tolist()}
 
 
+def former_noted_rows(table: pa.Table) -> dict[str, list[int]]:
+    """Return the rows of each counted kind of note, by the wording of 0.14.0. Earlier releases had no such notes."""
+    wordings = {"unread-audio": " s of audio are read", "clipped-audio": "float audio far beyond full scale is clipped"}
+    notes = table["note"].to_pylist() if "note" in table.column_names else []
+    is_predicted = table["reason"].is_null().to_pylist()
+    return {
+        kind: [at for at, note in enumerate(notes) if is_predicted[at] and wording in (note or "")]
+        for kind, wording in wordings.items()
+    }
+
+
 def upgrade_keys(
     stored: Mapping[str, list[str]], directory: str, tables: Mapping[str, pa.Table], clips: Sequence[Clip]
 ) -> dict[str, list[str]]:

@@ -35,7 +35,7 @@ from gblend.inference.loaded_model import LoadedModel
 from gblend.inference.parquet.decoding_tasks import MAX_DOWNLOADS
 from gblend.inference.parquet.directory import PredictionDirectory, count_reasons, write_part
 from gblend.inference.parquet.kept_rows import LIMITS_KEY, keys_metadata, match_parts, update_part
-from gblend.inference.parquet.part_counts import COUNTED_KINDS, PartCounts, rows_to_count
+from gblend.inference.parquet.part_counts import COUNTED_KINDS, PartCounts, notes_metadata, rows_to_count
 from gblend.inference.prediction import Prediction
 from gblend.pipelines.decoding.clip_types import DecodeJob
 from gblend.pipelines.decoding.downloads import keep_download
@@ -115,7 +115,7 @@ class PartWriter:
 
     def write(self, part: Part, table: pa.Table) -> PartCounts:
         """Write the rows of a part, and count them."""
-        metadata = {LIMITS_KEY: self.limits, **keys_metadata(clip.key for clip in part.clips)}
+        metadata = {LIMITS_KEY: self.limits, **keys_metadata(clip.key for clip in part.clips), **notes_metadata(table)}
         write_part(Store(self.out), part.name, table.drop_columns([*COUNTED_KINDS]), metadata)
         return PartCounts.of(table)
 
@@ -168,7 +168,7 @@ def write_parts(
     clips = identify_clips(sources, with_text=reads_text)
     stored, held = match_parts(directory, clips, limits=writer.limits), np.zeros(len(clips), bool)
     held[[position for part in stored for position in part.positions if position >= 0]] = True
-    done, failed = int(held.sum()), sum((part.failed for part in stored), Counter[str]())
+    done, failed = int(held.sum()), sum((part.counts.failed for part in stored), Counter[str]())
     if done == failed.total():
         directory.require_same_files({source.name for source in sources})
     if stored:
@@ -187,19 +187,17 @@ def write_parts(
         results = _write_from_gpus(todo, writer, accelerator_type)
     else:
         results = _write_in_actors(todo, writer, accelerator_type)
-    predicted = 0
-    noted = Counter[str]()
+    noted = sum((part.counts.noted for part in stored), Counter[str]())
     with closing(results):
         for part, counts in results:
             done += len(part.rows)
             failed.update(counts.failed)
-            predicted += len(part.rows) - counts.failed.total()
             noted.update(counts.noted)
             step_within(0)
             if directory.has_too_many(failed):
                 break
     directory.require_few(failed, restores=failed.total() == done)  # As after a wrong root.
-    log_note_counts(noted, files=predicted)
+    log_note_counts(noted, writer.model.trained, files=done - failed.total())
     kept = [part for part in stored if max(part.positions) >= 0]
     with ThreadPoolExecutor(UPDATES_IN_FLIGHT) as pool:
         list(pool.map(lambda part: update_part(directory, part, clips), [part for part in kept if not part.is_current]))

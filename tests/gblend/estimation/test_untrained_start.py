@@ -103,8 +103,9 @@ SMALL_CPU = gb.recipes.small_cpu().with_settings({"epochs": 2, "blend.first_epoc
     ids=["small-cpu", "features", "fitted heads", "uni", "random loss", "loss without a scale", "accuracy"],
 )
 def test_where_the_rule_does_not_fire_no_bit_changes(config, settings, wide_data, tmp_path):
+    seed = 1 if config is SMALL_CPU else 0  # With these seeds, no head starts near the limit.
     for name, rule in {"new": {}, "former": MEASURED}.items():
-        gb.fit(wide_data, config.with_settings(settings | rule), method="online", seed=1, out=tmp_path / name)
+        gb.fit(wide_data, config.with_settings(settings | rule), method="online", seed=seed, out=tmp_path / name)
     assert history_of(tmp_path / "new")[0].guessing
     assert not history_of(tmp_path / "former")[0].guessing
     assert (tmp_path / "new/weights.jsonl").read_bytes() == (tmp_path / "former/weights.jsonl").read_bytes()

@@ -46,8 +46,14 @@ def test_it_is_noted_as_a_repair_and_still_clipped(name, codec, channels, rate, 
 
 @pytest.mark.parametrize(
     "samples",
-    [TONE, 1.3 * TONE, np.sign(np.random.default_rng(0).normal(size=8000)), np.append(TONE, np.inf)],
-    ids=["full-scale", "loud", "overshoots-in-resampling", "infinite"],
+    [
+        TONE,
+        1.3 * TONE,
+        np.sign(np.random.default_rng(0).normal(size=8000)),
+        np.append(TONE, np.inf),
+        np.insert(0.1 * TONE, 4000, [1.6, -2.5, 1.9]),
+    ],
+    ids=["full-scale", "loud", "overshoots-in-resampling", "infinite", "click"],
 )
 def test_audio_near_full_scale_gets_no_note(samples, tmp_path):
     assert decode(write_float_audio(tmp_path / "a.wav", [samples], rate=8000)).notes == ()
