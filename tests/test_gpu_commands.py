@@ -30,8 +30,8 @@ def documented():
         script = "\n".join(re.findall(r"```sh\n(.*?)```", text, flags=re.DOTALL)).replace("\\\n", " ")
         for command in commands_in(re.sub(r"sbatch .*slurm\.sbatch +", "gblend ", script)):
             if command[0] in ("train", "compare", "tune") and command[1] == "paper-r3d50":
-                # The README and the guides name flow if they have it, and do not say on which cluster they run.
-                modalities = ALL_MODALITIES if page.parent.name == "docs" else ("rgb", "logmel")
+                # The guides name flow if they have it, and do not say on which cluster they run.
+                modalities = ("rgb", "logmel") if page.parent.name == "guides" else ALL_MODALITIES
                 cores = AWS_CORES if "s3://BUCKET/data" in command else SLURM_CORES
                 yield pytest.param(command + shlex.split(added[1] if added else ""), modalities, cores, id=page.stem)
     for path in (CLUSTER / "rayjob-train.yaml", CLUSTER / "rayjob-tune.yaml"):

@@ -13,7 +13,7 @@ from gblend.runs.finished_runs import read_runs
 from tests.support.paths import ROOT
 
 MIN_LOSS = 0.103 - 2 * 0.048
-"""Over the tutorial's five sets of videos, the frames lead naive training by this mean and standard deviation."""
+"""Over five sets of videos, the frames lead naive training by about this mean and standard deviation."""
 
 MIN_GAIN = 0.078 - 2 * 0.027
 """The same for the lead of ``online`` over equal weights."""

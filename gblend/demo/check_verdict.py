@@ -10,8 +10,8 @@ from gblend.results.text_format import decimal
 from gblend.runs.finished_runs import FinishedRun
 
 LIMITS = Accuracies(frames=0.6, naive=0.45, equal=0.55, online=0.65, winner=0.65)
-"""The test accuracy from which a model has learned: its lowest score in seven draws of the videos, minus at least 0.2
-(docs/clusters.md). Guessing scores 0.1. The order of the models is no condition, because one seed can change it."""
+"""The test accuracy from which a model has learned: its lowest score in five draws of the videos, minus at least 0.2
+(docs/guides/keypad.md). Guessing scores 0.1. The order of the models is no condition, because one seed can change it."""
 
 MAX_TRAINING_LOSS_NATS = 0.4
 """A model that has learned fits its training clips: on CPUs, its loss there is below 0.1. If one of two workers gets

@@ -24,8 +24,8 @@ def faults_of(accuracies, *, correct_clips=None, failed_trials=(), **losses_nats
     )
 
 
-def test_the_draws_of_the_tutorial_pass_with_a_wide_margin():
-    lines = (ROOT / "docs/tutorial.md").read_text().splitlines()
+def test_the_draws_of_the_guide_pass_with_a_wide_margin():
+    lines = (ROOT / "docs/guides/keypad.md").read_text().splitlines()
     draws = [[float(cell) for cell in line.split("|")[2:7]] for line in lines if line.startswith("| 30")]
     assert len(draws) == 5
     for draw in draws:
