@@ -2,7 +2,7 @@
 
 import pytest
 
-from tests.support.blend_ranks import LOADERS, UNWRAPPING, estimates_of, on_two_ranks
+from tests.support.blend_ranks import CALLBACKS, LOADERS, estimates_of, on_two_ranks
 from tests.support.cases import seeds
 
 pytestmark = pytest.mark.slow
@@ -47,8 +47,8 @@ def test_every_rank_refuses_in_one_line(ranks, cause):
     assert all(cause in rank[cause] and "\n" not in rank[cause] for rank in ranks)
 
 
-@pytest.mark.parametrize("callback", UNWRAPPING)
-def test_a_callback_may_unwrap_the_model(ranks, callback):
+@pytest.mark.parametrize("callback", CALLBACKS)
+def test_branch_gets_the_plain_model_and_train_a_wrapper_with_its_attributes(ranks, callback):
     assert_same(ranks[1][callback], estimates_of(0))
 
 

@@ -27,15 +27,14 @@ LOADERS = {
 """Ways to give the measured samples to the ranks."""
 
 
-UNWRAPPING = {
-    "branch": {"branch": lambda network, _: copy.deepcopy(network.module), "in_probe": lambda branch: branch.heads},
+CALLBACKS = {
+    "train reads attributes": {"in_probe": lambda branch: branch.heads},
     "branch that wraps": {
-        "branch": lambda network, _: DistributedDataParallel(copy.deepcopy(network.module), find_unused_parameters=True)
+        "branch": lambda network, _: DistributedDataParallel(copy.deepcopy(network), find_unused_parameters=True)
     },
-    "forward": {"forward": lambda network, batch: (network.module(*batch[:2]), batch[2])},
     "plain branch": {"branch": lambda network, _: copy.deepcopy(network) if type(network) is Net else None},
 }
-"""Callbacks as programs for 0.9.0 have them, and one for 0.10.0."""
+"""Functions of a user that depend on whether they get a wrapper."""
 
 
 class Net(nn.Module):
@@ -150,7 +149,7 @@ def _work(rank, seeds, directory):
         for name, loader in LOADERS.items():
             outcomes[name] = [estimates_of(seed, loader=loader, wrap=ddp) for seed in seeds]
             outcomes[name, "BatchNorm"] = estimates_of(0, loader=loader, wrap=ddp, norm=nn.BatchNorm1d)
-    outcomes |= {name: estimates_of(0, wrap=ddp, **callbacks) for name, callbacks in UNWRAPPING.items()}
+    outcomes |= {name: estimates_of(0, wrap=ddp, **callbacks) for name, callbacks in CALLBACKS.items()}
     outcomes |= {name: numbers_in_probes(name) for name in ("torch", "numpy", "random")}
     outcomes["late"] = warning_of_a_lone_rank(directory / "warned")
     mesh = dist.init_device_mesh("cpu", (2,))
