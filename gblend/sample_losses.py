@@ -13,7 +13,7 @@ import numpy as np
 
 from gblend.config import BlendConfig
 from gblend.errors import InputError
-from gblend.estimation.estimate_weights import ProbeLosses, estimate
+from gblend.estimation.estimate_weights import LIBRARY_TERMS, ProbeLosses, estimate
 from gblend.schemas.heads import FUSED
 from gblend.schemas.run import EstimateRecord
 from gblend.training.measure import HeadLosses
@@ -65,6 +65,10 @@ def gb_estimate(
 ) -> EstimateRecord:
     """Estimate loss weights from the losses before and after the probes (Algorithm 1): w = (G / O^2) / sum(G / O^2).
 
+    This function sees only losses. If an untrained model starts far above the loss of guessing, the whole fall counts
+    as G. That is common in eval mode while BatchNorm has its initial statistics. So measure ``start`` on a copy whose
+    statistics you have set, for example with `torch.optim.swa_utils.update_bn`, or pass the losses of guessing.
+
     Args:
         start: Losses before the probes.
         end: Losses after the probes. Those of each head come from the branch that was trained alone for it.
@@ -113,7 +117,7 @@ def gb_estimate(
         )
         for head in heads
     }
-    record = estimate(probes, blend, epoch=epoch, probe_epochs=probe_epochs, previous=previous, holdout_hint="")
+    record = estimate(probes, blend, epoch=epoch, probe_epochs=probe_epochs, previous=previous, terms=LIBRARY_TERMS)
     if blend.fused_floor > 0 and heads[-1] != FUSED:
         warning = f"no head is called {FUSED!r}, so blend.fused_floor holds for the last one, {heads[-1]!r}"
         record = replace(record, warnings=(*record.warnings, warning))

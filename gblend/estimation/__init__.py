@@ -15,6 +15,5 @@
 The losses before the probes are those of the run itself. For ``offline``, the finished runs ``uni:`` and ``naive`` are
 the probes, and their directories have the losses in ``losses.npz``.
 
-``custom_network.py`` has probes of a model that gblend did not make, for `gblend.online_blend`, and
-``custom_ranks.py`` shares them among the ranks of such a model.
+`gblend.custom_models` has the probes of a model that gblend did not make.
 """

@@ -30,9 +30,6 @@ ENDS = ("start_train", "start_heldout", "end_train", "end_heldout")
 MIN_CLIPS = 20
 """With fewer clips in V, even the error of an estimate cannot be estimated."""
 
-BY_FLAG = " (--blend.holdout-share)"
-"""How to hold out more clips. `gblend.gb_estimate` leaves it out of warnings, because other training has no flags."""
-
 UNSTABLE_SHARE = 0.2
 """If resamples move more than this share of the weight to other heads, the weights say little about the heads.
 
@@ -41,6 +38,23 @@ with known O and G, the share that resamples move is about the share that the ch
 with 30 clips, 0.11 and 0.10 with 250). An interval around one weight would be no substitute, because it may include the
 equal weight simply because that weight is right.
 """
+
+
+@dataclass(frozen=True, kw_only=True, slots=True)
+class Terms:
+    """Words of the warnings. A user's own training has neither clips nor the flags and methods of gblend."""
+
+    clips: str
+    holdout: str
+    draw: str
+    flag: str
+    equal: str
+
+
+TRAINER_TERMS = Terms(
+    clips="clips", holdout="V", draw="holdout sample", flag=" (--blend.holdout-share)", equal="method equal"
+)
+LIBRARY_TERMS = Terms(clips="samples", holdout="the holdout set", draw="holdout set", flag="", equal="equal weights")
 
 
 @dataclass(frozen=True, kw_only=True, slots=True)
@@ -100,7 +114,7 @@ def estimate(
     stale_epochs: int = 0,
     previous: Sequence[float] = (),
     groups: Mapping[str, Sequence[str]] | None = None,
-    holdout_hint: str = BY_FLAG,
+    terms: Terms = TRAINER_TERMS,
 ) -> EstimateRecord:
     """Estimate the loss weights of all heads of a task from their probes, which are given by head, the fused head last.
 
@@ -174,7 +188,7 @@ def estimate(
             moved,
             estimate_moved=estimate_moved,
             shrinkage=float(config.shrinkage),
-            holdout_hint=holdout_hint,
+            terms=terms,
         ),
     )
 
@@ -219,7 +233,7 @@ def _warnings(
     *,
     estimate_moved: float = 0.0,
     shrinkage: float = 0.0,
-    holdout_hint: str = BY_FLAG,
+    terms: Terms = TRAINER_TERMS,
 ) -> tuple[str, ...]:
     """Describe why the weights may be unreliable.
 
@@ -235,21 +249,22 @@ def _warnings(
     'with another holdout sample of 40 clips, 31% of the estimated weight would go to other heads'
     """
     few = [f"{head} ({count})" for head, count in zip(heads, clips, strict=True) if count < MIN_CLIPS]
+    another = f"with another {terms.draw} of {min(clips)} {terms.clips}"
+    remedy = f"hold out more {terms.clips}{terms.flag}"
     warnings = []
     if few:
         warnings.append(
-            f"V has fewer than {MIN_CLIPS} clips for {', '.join(few)}: neither the weights nor their errors are "
-            f"reliable; hold out more clips{holdout_hint}"
+            f"{terms.holdout} has fewer than {MIN_CLIPS} {terms.clips} for {', '.join(few)}: neither the weights nor "
+            f"their errors are reliable; {remedy}"
         )
     if moved > UNSTABLE_SHARE:
         warnings.append(
-            f"with another holdout sample of {min(clips)} clips, {moved:.0%} of the weight would go to other heads: "
-            f"these weights are mostly chance; hold out more clips{holdout_hint} or use method equal"
+            f"{another}, {moved:.0%} of the weight would go to other heads: these weights are mostly chance; {remedy} "
+            f"or use {terms.equal}"
         )
     elif estimate_moved > UNSTABLE_SHARE and shrinkage > 0:
         warnings.append(
-            f"with another holdout sample of {min(clips)} clips, {estimate_moved:.0%} of the estimated weight would "
-            f"go to other heads: so the weights are {shrinkage:.0%} equal weights; to use more of the estimate, hold "
-            f"out more clips{holdout_hint}"
+            f"{another}, {estimate_moved:.0%} of the estimated weight would go to other heads: so the weights are "
+            f"{shrinkage:.0%} equal weights; to use more of the estimate, {remedy}"
         )
     return tuple(warnings)

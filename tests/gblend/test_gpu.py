@@ -12,7 +12,7 @@ from torch.utils.data import DataLoader
 import gblend as gb
 from gblend.config import BlendConfig, ComputeConfig, OptimConfig
 from gblend.config.settings import to_flags
-from gblend.estimation.custom_network import forward_batch
+from gblend.custom_models.batches import forward_batch
 from gblend.inference.export.clip_classifier import load_network
 from gblend.methods import RunSpec
 from gblend.networks.backbones.backbone import use_patch_layers

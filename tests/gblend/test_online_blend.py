@@ -12,8 +12,9 @@ from torch import nn
 from torch.utils.data import DataLoader, TensorDataset
 
 from gblend import BlendConfig, BlendModel, OnlineBlend
+from gblend.custom_models.batches import forward_batch
+from gblend.custom_models.losses import measure_samples
 from gblend.data.randomness import preserve_random_state
-from gblend.estimation.custom_network import forward_batch, measure_samples
 from tests.support.custom_loop import HELDOUT, TRAINING, fit, net
 
 HEADS = ("audio", "image", "fused")

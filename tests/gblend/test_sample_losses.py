@@ -113,7 +113,7 @@ def test_different_samples_for_one_head_are_refused():
 def test_warnings_name_no_flag_of_the_command_line():
     few = [SampleLosses(train=e.train, valid={head: losses[:9] for head, losses in e.valid.items()}) for e in ends()]
     warnings = gb_estimate(*few).warnings
-    assert "hold out more clips" in warnings[0]
+    assert "hold out more samples" in warnings[0]
     assert "--" not in " ".join(warnings)
 
 

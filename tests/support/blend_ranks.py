@@ -15,7 +15,7 @@ from torch.nn.parallel import DistributedDataParallel
 from torch.utils.data import DataLoader, DistributedSampler
 
 import gblend as gb
-from gblend.estimation import custom_ranks
+from gblend.custom_models import ranks
 from gblend.process.logs import redirect_log
 
 LOADERS = {
@@ -125,7 +125,7 @@ def warning_of_a_lone_rank(file):
 
     lines = []
     with pytest.MonkeyPatch.context() as patch, redirect_log(log):
-        patch.setattr(custom_ranks, "PATIENCE_S", 0.1)
+        patch.setattr(ranks, "PATIENCE_S", 0.1)
         estimates_of(0, wrap=wrap)
     return lines
 

@@ -2,7 +2,8 @@
 
 import logging
 import time
-from collections.abc import Iterable, Mapping, Sequence
+from collections.abc import Iterable, Iterator, Mapping, Sequence
+from contextlib import contextmanager
 from typing import Any
 
 import numpy as np
@@ -47,10 +48,12 @@ def find_ddp(network: nn.Module) -> DistributedDataParallel | None:
     return network if isinstance(network, DistributedDataParallel) else None
 
 
-def wrap_like(ddp: DistributedDataParallel, branch: nn.Module) -> DistributedDataParallel:
+def wrap_like(ddp: DistributedDataParallel, branch: nn.Module) -> nn.Module:
     """Wrap a branch for the ranks of a model. A probe trains one head, so the other parameters get no gradient."""
     if (wrapped := find_ddp(branch)) is not None:
         return wrapped
+    if not any(parameter.requires_grad for parameter in branch.parameters()):
+        return branch  # DDP refuses a frozen module, and it has nothing to share.
     return WrappedBranch(branch, ddp.device_ids, process_group=ddp.process_group, find_unused_parameters=True)
 
 
@@ -86,13 +89,14 @@ def seed_probe(entropy: tuple[int, ...], ddp: DistributedDataParallel | None) ->
         seed_generators(seed)
         return
     own = generator_checksums(ddp.device)
-    by_generator = zip(*_gather(ddp, own), strict=True)
+    by_generator = zip(*gather(ddp, own), strict=True)
     first_ranks = [of_ranks.index(checksum) for of_ranks, checksum in zip(by_generator, own, strict=True)]
     seed_generators(seed)  # A model may span further devices.
     seed_each_generator([seed_of((*entropy, rank)) if rank else seed for rank in first_ranks], ddp.device)
 
 
-def _gather(ddp: DistributedDataParallel, value: Any) -> list[Any]:
+def gather(ddp: DistributedDataParallel, value: Any) -> list[Any]:
+    """Return the value of every rank."""
     gathered: list[Any] = [None] * dist.get_world_size(ddp.process_group)
     with torch.cuda.device(ddp.device if ddp.device.type == "cuda" else -1):  # NCCL sends from the current device.
         dist.all_gather_object(gathered, value, ddp.process_group)
@@ -117,7 +121,7 @@ def join_ranks(ddp: DistributedDataParallel, times: Sequence[Losses], batches: I
     """
     heads = list(times[0])
     losses = np.ma.stack([np.ma.stack([of_time[head] for head in heads]) for of_time in times])  # (time, head, sample)
-    gathered = _gather(ddp, (losses, _sample_indices(batches, losses.shape[-1])))
+    gathered = gather(ddp, (losses, _sample_indices(batches, losses.shape[-1])))
     shares, indices = zip(*gathered, strict=True)
     joined = np.ma.concatenate(shares, axis=-1)
     if None not in indices:
@@ -130,7 +134,7 @@ def join_ranks(ddp: DistributedDataParallel, times: Sequence[Losses], batches: I
 
 def require_all_samples(batches: Iterable[Any]) -> None:
     """Raise `InputError` if dividing the holdout samples among the ranks drops some."""
-    if (sampler := _find_sampler(batches)) is None:
+    if (sampler := find_sampler(batches)) is None:
         return
     batching: Any = getattr(batches, "batch_sampler", None)
     drops_batch = getattr(batching, "drop_last", False) and len(sampler) % batching.batch_size
@@ -140,7 +144,23 @@ def require_all_samples(batches: Iterable[Any]) -> None:
         )
 
 
-def _find_sampler(batches: Iterable[Any]) -> Any:
+@contextmanager
+def without_padding(batches: Iterable[Any]) -> Iterator[None]:
+    """Let a `DistributedSampler` repeat no sample. The ranks may then have different numbers of batches."""
+    if type(find_sampler(batches)) is not DistributedSampler:  # A subclass may divide the samples in its own way.
+        yield
+        return
+    sampler = find_sampler(batches)
+    sizes, count = (sampler.total_size, sampler.num_samples), len(sampler.dataset)
+    sampler.total_size, sampler.num_samples = count, len(range(sampler.rank, count, sampler.num_replicas))
+    try:
+        yield
+    finally:
+        sampler.total_size, sampler.num_samples = sizes
+
+
+def find_sampler(batches: Iterable[Any]) -> Any:
+    """Return the `DistributedSampler` that divides the samples of a loader among several ranks, or None."""
     sampler = getattr(getattr(batches, "batch_sampler", None), "sampler", None)
     return sampler if isinstance(sampler, DistributedSampler) and sampler.num_replicas > 1 else None
 
@@ -148,7 +168,7 @@ def _find_sampler(batches: Iterable[Any]) -> Any:
 def _sample_indices(batches: Iterable[Any], count: int) -> list[int] | None:
     """Return the index in the dataset of each measured sample; None if the batches do not tell it."""
     loader: Any = batches
-    indices = [index for batch in loader.batch_sampler for index in batch] if _find_sampler(loader) else []
+    indices = [index for batch in loader.batch_sampler for index in batch] if find_sampler(loader) else []
     return indices if len(indices) == count else None
 
 
