@@ -61,11 +61,11 @@ def make_optimizer(network: nn.Module) -> torch.optim.Optimizer:
 
 
 def train_epoch(network: nn.Module, weights: dict[str, float], optimizer: torch.optim.Optimizer) -> None:
-    """Train one epoch with the weighted sum of the heads' losses. This is your own loop."""
+    """Train one epoch with the weighted sum of the heads' losses. DDP would also need those of weight 0."""
     network.train()
     for audio, video, labels in DataLoader(TRAINING, 32, shuffle=True):
         logits = network(audio, video)
-        losses = [weight * F.cross_entropy(logits[head], labels) for head, weight in weights.items() if weight > 0]
+        losses = [weight * F.cross_entropy(logits[head], labels) for head, weight in weights.items()]
         optimizer.zero_grad()
         torch.stack(losses).sum().backward()
         optimizer.step()
