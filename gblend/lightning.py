@@ -108,7 +108,8 @@ class OnlineBlendCallback(Callback):
         weights = self._weights(trainer)
         self._awaits_batch = len(self.blend.estimates) > estimates
         _set_weights(pl_module, weights)
-        pl_module.log_dict({f"weight/{head}": weight for head, weight in weights.items()}, sync_dist=True)
+        logged = {f"weight/{head}": weight for head, weight in weights.items()}
+        pl_module.log_dict(logged, sync_dist=True, reduce_fx="max")  # All ranks agree, but Lightning warns if unsynced.
 
     def on_train_batch_start(self, trainer: Trainer, pl_module: LightningModule, batch: Any, batch_idx: int) -> None:
         """Note that the probes have left batches for the run."""

@@ -12,10 +12,9 @@ from typing import Any, NoReturn
 import torch
 from torch import Tensor, nn
 from torch.nn.parameter import is_lazy
-from torch.utils.data import DataLoader
+from torch.utils.data import DataLoader, DistributedSampler
 
 from gblend.custom_models.copies import copy_model
-from gblend.custom_models.ranks import find_sampler
 from gblend.errors import InputError
 
 REMEDY = (
@@ -80,7 +79,7 @@ def protect_loaders(iterables: Iterable[Any]) -> Iterator[None]:
             if isinstance(loader, DataLoader) and hasattr(loader, "_iterator"):
                 restore.callback(setattr, loader, "_iterator", loader._iterator)
                 loader._iterator = None
-                if (sampler := find_sampler(loader)) is not None:
+                if isinstance(sampler := getattr(loader.batch_sampler, "sampler", loader.sampler), DistributedSampler):
                     restore.callback(sampler.set_epoch, sampler.epoch)
         yield
 

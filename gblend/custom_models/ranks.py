@@ -134,7 +134,7 @@ def join_ranks(ddp: DistributedDataParallel, times: Sequence[Losses], batches: I
 
 def require_all_samples(batches: Iterable[Any]) -> None:
     """Raise `InputError` if dividing the holdout samples among the ranks drops some."""
-    if (sampler := find_sampler(batches)) is None:
+    if (sampler := _find_sampler(batches)) is None:
         return
     batching: Any = getattr(batches, "batch_sampler", None)
     drops_batch = getattr(batching, "drop_last", False) and len(sampler) % batching.batch_size
@@ -147,10 +147,10 @@ def require_all_samples(batches: Iterable[Any]) -> None:
 @contextmanager
 def without_padding(batches: Iterable[Any]) -> Iterator[None]:
     """Let a `DistributedSampler` repeat no sample. The ranks may then have different numbers of batches."""
-    if type(find_sampler(batches)) is not DistributedSampler:  # A subclass may divide the samples in its own way.
+    if type(_find_sampler(batches)) is not DistributedSampler:  # A subclass may divide the samples in its own way.
         yield
         return
-    sampler = find_sampler(batches)
+    sampler = _find_sampler(batches)
     sizes, count = (sampler.total_size, sampler.num_samples), len(sampler.dataset)
     sampler.total_size, sampler.num_samples = count, len(range(sampler.rank, count, sampler.num_replicas))
     try:
@@ -159,8 +159,7 @@ def without_padding(batches: Iterable[Any]) -> Iterator[None]:
         sampler.total_size, sampler.num_samples = sizes
 
 
-def find_sampler(batches: Iterable[Any]) -> Any:
-    """Return the `DistributedSampler` that divides the samples of a loader among several ranks, or None."""
+def _find_sampler(batches: Iterable[Any]) -> Any:
     sampler = getattr(getattr(batches, "batch_sampler", None), "sampler", None)
     return sampler if isinstance(sampler, DistributedSampler) and sampler.num_replicas > 1 else None
 
@@ -168,7 +167,7 @@ def find_sampler(batches: Iterable[Any]) -> Any:
 def _sample_indices(batches: Iterable[Any], count: int) -> list[int] | None:
     """Return the index in the dataset of each measured sample; None if the batches do not tell it."""
     loader: Any = batches
-    indices = [index for batch in loader.batch_sampler for index in batch] if find_sampler(loader) else []
+    indices = [index for batch in loader.batch_sampler for index in batch] if _find_sampler(loader) else []
     return indices if len(indices) == count else None
 
 

@@ -42,7 +42,7 @@ def test_one_rank_with_a_plain_module_waits_for_no_other_and_is_warned(ranks):
     assert [sum("share of the samples" in line for line in rank["log"]) for rank in ranks] == [1, 0]
 
 
-@pytest.mark.parametrize("cause", ["FSDP", "drop_last"])
+@pytest.mark.parametrize("cause", ["FSDP", "drop_last", "not finite"])
 def test_every_rank_refuses_in_one_line(ranks, cause):
     assert all(cause in rank[cause] and "\n" not in rank[cause] for rank in ranks)
 
@@ -61,3 +61,29 @@ def test_ranks_share_random_numbers_in_a_probe_where_they_do_in_the_run(ranks, g
 def test_only_a_rank_that_waits_for_the_others_names_the_remedy(ranks):
     assert [sum("model.module on one" in line for line in rank["late"]) for rank in ranks] == [1, 0]
     assert not any("model.module on one" in line for rank in ranks for line in rank["log"])
+
+
+def test_one_rank_logs_what_limits_an_estimate(ranks):
+    assert [any("left out" in line for line in rank["log"]) for rank in ranks] == [True, False]
+
+
+@pytest.mark.filterwarnings("ignore")  # Lightning's advice on workers
+@pytest.mark.parametrize(("case", "skipped_steps"), [("whole", 0), ("resumed", 4)])
+def test_lightning_on_two_ranks_trains_as_one_process(ranks, case, skipped_steps):
+    pytest.importorskip("lightning")
+    from tests.support.lightning_ranks import fit
+
+    expected, steps, parameters = fit(SEEDS[0])
+    assert all(weights["v"] == 0 for weights in steps)
+    first, second = (rank["lightning"][case] for rank in ranks)
+    assert first == second
+    assert_same(first[0], expected)
+    assert first[1] == [pytest.approx(weights, abs=TOLERANCE) for weights in steps[skipped_steps:]]
+    assert first[2] == pytest.approx(parameters, abs=TOLERANCE)
+
+
+def test_the_lightning_example_of_the_manual_runs_on_two_ranks(ranks):
+    pytest.importorskip("lightning")
+    first, second = (rank["lightning"]["manual"] for rank in ranks)
+    assert first == second
+    assert first[0] == 2

@@ -1,6 +1,7 @@
 """`OnlineBlend` in a plain loop of PyTorch, in one process or on two ranks."""
 
 import copy
+import importlib.util
 import pickle
 import random
 import time
@@ -155,11 +156,16 @@ def _work(rank, seeds, directory):
     mesh = dist.init_device_mesh("cpu", (2,))
     refused = {
         "FSDP": {"wrap": lambda model: fully_shard(model, mesh=mesh)},
+        "not finite": {"wrap": ddp, "loader": lambda x: LOADERS["padded"]([x[0], (x[2][0] * np.nan, *x[2][1:])])},
         "drop_last": {"wrap": ddp, "loader": lambda x: DataLoader(x, sampler=DistributedSampler(x, drop_last=True))},
     }
     for name, options in refused.items():
         with pytest.raises(gb.InputError) as refusal:
             estimates_of(0, **options)
         outcomes[name] = str(refusal.value)
+    if importlib.util.find_spec("lightning"):
+        from tests.support.lightning_ranks import outcomes_of_rank
+
+        outcomes["lightning"] = outcomes_of_rank(seeds[0], directory)
     (directory / str(rank)).write_bytes(pickle.dumps(outcomes))
     dist.destroy_process_group()
