@@ -23,7 +23,6 @@ from gblend.online_blend import OnlineBlend
 
 try:
     from lightning.pytorch import Callback, LightningModule, Trainer
-    from lightning.pytorch.plugins import DoublePrecision, HalfPrecision, Precision
     from lightning.pytorch.strategies import DeepSpeedStrategy, FSDPStrategy, ModelParallelStrategy
     from lightning.pytorch.utilities import CombinedLoader
 except ImportError as error:
@@ -163,7 +162,7 @@ class OnlineBlendCallback(Callback):
 
     def _measurer(self, trainer: Trainer) -> Measurer:
         forward, precision = self.blend.forward, trainer.precision_plugin
-        if forward is forward_batch and isinstance(precision, HalfPrecision | DoublePrecision):
+        if forward is forward_batch and precision.precision in ("16-true", "bf16-true", "64-true"):
             forward = partial(_forward_in_precision, precision)
         ddp = find_ddp(trainer.strategy.model or self.network) if trainer.world_size > 1 else None
         return self.blend._measurer(forward, ddp)
@@ -190,7 +189,7 @@ def _set_weights(module: LightningModule, weights: Any) -> None:
     module.loss_weights = weights
 
 
-def _forward_in_precision(precision: Precision, network: nn.Module, batch: Any) -> LogitsAndLabels:
+def _forward_in_precision(precision: Any, network: nn.Module, batch: Any) -> LogitsAndLabels:
     """Call a model that Lightning has converted to another precision, as its steps do."""
     with precision.forward_context():
         return forward_batch(network, batch, convert=precision.convert_input)

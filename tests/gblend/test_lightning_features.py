@@ -2,7 +2,7 @@
 
 import copy
 import pickle
-from types import SimpleNamespace
+from unittest.mock import Mock
 
 import pytest
 import torch
@@ -16,7 +16,7 @@ from tests.support.plain_probes import HEADS, Plain, assert_estimate, by_hand, c
 pytest.importorskip("lightning", reason="the callback needs lightning")
 pytestmark = pytest.mark.filterwarnings("ignore")  # Lightning's advice on workers and loggers
 
-from lightning.pytorch import callbacks, strategies  # noqa: E402
+from lightning.pytorch import Trainer, callbacks, strategies  # noqa: E402
 from lightning.pytorch.tuner import Tuner  # noqa: E402
 
 from gblend.lightning import OnlineBlendCallback  # noqa: E402
@@ -196,6 +196,26 @@ def test_other_callbacks_work(name):
     assert_estimate(blend.estimates[0], by_hand())
 
 
+@pytest.mark.slow
+def test_the_trainer_of_the_package_pytorch_lightning_works():
+    former = pytest.importorskip("pytorch_lightning")
+    if hasattr(OnlineBlendCallback.setup, "__wrapped__"):
+        pytest.skip("annotations are checked, and they name the classes of lightning.pytorch")
+
+    class Former(former.LightningModule):
+        def training_step(self, batch, index):
+            return Module.losses(self, batch)[0]
+
+        configure_optimizers = Module.configure_optimizers
+
+    module, blend = Former(), make_blend()
+    module.model = Plain()
+    callback = OnlineBlendCallback(blend, network=module.model)
+    trainer = former.Trainer(max_epochs=4, callbacks=[callback], accelerator="cpu", barebones=True)
+    trainer.fit(module, DataLoader(TRAINING, 16))
+    assert_estimate(blend.estimates[0], by_hand())
+
+
 class WithZeros(Plain):
     def forward(self, audio, image):
         return super().forward(audio + torch.zeros(audio.shape), image)  # They have the default type.
@@ -227,7 +247,7 @@ def test_a_network_that_the_module_does_not_train_is_refused():
 
 @pytest.mark.parametrize("name", ["FSDPStrategy", "DeepSpeedStrategy", "ModelParallelStrategy"])
 def test_a_sharded_model_is_refused_before_it_is_sharded(name):
-    trainer = SimpleNamespace(strategy=object.__new__(getattr(strategies, name)))  # A real one needs GPUs.
+    trainer = Mock(Trainer, strategy=object.__new__(getattr(strategies, name)))  # A real one needs GPUs.
     module = Module(Plain())
     with pytest.raises(InputError, match=f"{name} shards the model"):
         OnlineBlendCallback(make_blend(), network=module.model).setup(trainer, module, "fit")
