@@ -30,6 +30,9 @@ ENDS = ("start_train", "start_heldout", "end_train", "end_heldout")
 MIN_CLIPS = 20
 """With fewer clips in V, even the error of an estimate cannot be estimated."""
 
+BY_FLAG = " (--blend.holdout-share)"
+"""How to hold out more clips in gblend's own training."""
+
 UNSTABLE_SHARE = 0.2
 """If resamples move more than this share of the weight to other heads, the weights say little about the heads.
 
@@ -51,9 +54,7 @@ class Terms:
     equal: str
 
 
-TRAINER_TERMS = Terms(
-    clips="clips", holdout="V", draw="holdout sample", flag=" (--blend.holdout-share)", equal="method equal"
-)
+TRAINER_TERMS = Terms(clips="clips", holdout="V", draw="holdout sample", flag=BY_FLAG, equal="method equal")
 LIBRARY_TERMS = Terms(clips="samples", holdout="the holdout set", draw="holdout set", flag="", equal="equal weights")
 
 
