@@ -1,6 +1,7 @@
 """`OnlineBlend` in a plain loop of PyTorch, in one process or on two ranks."""
 
 import copy
+import importlib.util
 import pickle
 import random
 import time
@@ -15,7 +16,7 @@ from torch.nn.parallel import DistributedDataParallel
 from torch.utils.data import DataLoader, DistributedSampler
 
 import gblend as gb
-from gblend.estimation import custom_ranks
+from gblend.custom_models import ranks
 from gblend.process.logs import redirect_log
 
 LOADERS = {
@@ -27,15 +28,14 @@ LOADERS = {
 """Ways to give the measured samples to the ranks."""
 
 
-UNWRAPPING = {
-    "branch": {"branch": lambda network, _: copy.deepcopy(network.module), "in_probe": lambda branch: branch.heads},
+CALLBACKS = {
+    "train reads attributes": {"in_probe": lambda branch: branch.heads},
     "branch that wraps": {
-        "branch": lambda network, _: DistributedDataParallel(copy.deepcopy(network.module), find_unused_parameters=True)
+        "branch": lambda network, _: DistributedDataParallel(copy.deepcopy(network), find_unused_parameters=True)
     },
-    "forward": {"forward": lambda network, batch: (network.module(*batch[:2]), batch[2])},
     "plain branch": {"branch": lambda network, _: copy.deepcopy(network) if type(network) is Net else None},
 }
-"""Callbacks as programs for 0.9.0 have them, and one for 0.10.0."""
+"""Functions of a user that depend on whether they get a wrapper."""
 
 
 class Net(nn.Module):
@@ -126,7 +126,7 @@ def warning_of_a_lone_rank(file):
 
     lines = []
     with pytest.MonkeyPatch.context() as patch, redirect_log(log):
-        patch.setattr(custom_ranks, "PATIENCE_S", 0.1)
+        patch.setattr(ranks, "PATIENCE_S", 0.1)
         estimates_of(0, wrap=wrap)
     return lines
 
@@ -150,17 +150,22 @@ def _work(rank, seeds, directory):
         for name, loader in LOADERS.items():
             outcomes[name] = [estimates_of(seed, loader=loader, wrap=ddp) for seed in seeds]
             outcomes[name, "BatchNorm"] = estimates_of(0, loader=loader, wrap=ddp, norm=nn.BatchNorm1d)
-    outcomes |= {name: estimates_of(0, wrap=ddp, **callbacks) for name, callbacks in UNWRAPPING.items()}
+    outcomes |= {name: estimates_of(0, wrap=ddp, **callbacks) for name, callbacks in CALLBACKS.items()}
     outcomes |= {name: numbers_in_probes(name) for name in ("torch", "numpy", "random")}
     outcomes["late"] = warning_of_a_lone_rank(directory / "warned")
     mesh = dist.init_device_mesh("cpu", (2,))
     refused = {
         "FSDP": {"wrap": lambda model: fully_shard(model, mesh=mesh)},
+        "not finite": {"wrap": ddp, "loader": lambda x: LOADERS["padded"]([x[0], (x[2][0] * np.nan, *x[2][1:])])},
         "drop_last": {"wrap": ddp, "loader": lambda x: DataLoader(x, sampler=DistributedSampler(x, drop_last=True))},
     }
     for name, options in refused.items():
         with pytest.raises(gb.InputError) as refusal:
             estimates_of(0, **options)
         outcomes[name] = str(refusal.value)
+    if importlib.util.find_spec("lightning"):
+        from tests.support.lightning_ranks import outcomes_of_rank
+
+        outcomes["lightning"] = outcomes_of_rank(seeds[0], directory)
     (directory / str(rank)).write_bytes(pickle.dumps(outcomes))
     dist.destroy_process_group()

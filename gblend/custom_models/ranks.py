@@ -2,7 +2,8 @@
 
 import logging
 import time
-from collections.abc import Callable, Iterable, Mapping, Sequence
+from collections.abc import Iterable, Iterator, Mapping, Sequence
+from contextlib import contextmanager
 from typing import Any
 
 import numpy as np
@@ -30,7 +31,7 @@ ARRIVALS_KEY = "gblend/weights_at"
 
 
 class WrappedBranch(DistributedDataParallel):
-    """Also has the attributes of its module, because ``train`` got a plain branch up to 0.9.0."""
+    """Also has the attributes of its module, so that one ``train`` serves one process and several."""
 
     def __getattr__(self, name: str) -> Any:
         try:
@@ -41,46 +42,19 @@ class WrappedBranch(DistributedDataParallel):
             return getattr(self.module, name)
 
 
-class LocalWrapper(nn.Module):
-    """Has a ``module`` as DDP does, but waits for no other rank."""
-
-    def __init__(self, module: nn.Module) -> None:
-        super().__init__()
-        self.module = module
-        self.training = module.training
-
-    def forward(self, *inputs: Any, **named: Any) -> Any:
-        """Call the module."""
-        return self.module(*inputs, **named)
-
-
 def find_ddp(network: nn.Module) -> DistributedDataParallel | None:
     """Return the model if it is a `DistributedDataParallel`, also behind `torch.compile`."""
     network = getattr(network, "_orig_mod", network)
     return network if isinstance(network, DistributedDataParallel) else None
 
 
-def wrap_like(ddp: DistributedDataParallel, branch: nn.Module) -> DistributedDataParallel:
+def wrap_like(ddp: DistributedDataParallel, branch: nn.Module) -> nn.Module:
     """Wrap a branch for the ranks of a model. A probe trains one head, so the other parameters get no gradient."""
     if (wrapped := find_ddp(branch)) is not None:
         return wrapped
+    if not any(parameter.requires_grad for parameter in branch.parameters()):
+        return branch  # DDP refuses a frozen module, and it has nothing to share.
     return WrappedBranch(branch, ddp.device_ids, process_group=ddp.process_group, find_unused_parameters=True)
-
-
-def with_wrapper_on_demand(
-    callback: Callable[[nn.Module, Any], Any], wrap: Callable[[nn.Module], nn.Module]
-) -> Callable[[nn.Module, Any], Any]:
-    """Let a user's function read ``network.module``. It got the wrapper up to 0.9.0, and gets a plain module since."""
-
-    def call(network: nn.Module, argument: Any) -> Any:
-        try:
-            return callback(network, argument)
-        except AttributeError as error:
-            if error.name != "module":
-                raise
-        return callback(wrap(network), argument)
-
-    return call
 
 
 def warn_if_alone(ddp: DistributedDataParallel) -> None:
@@ -115,13 +89,14 @@ def seed_probe(entropy: tuple[int, ...], ddp: DistributedDataParallel | None) ->
         seed_generators(seed)
         return
     own = generator_checksums(ddp.device)
-    by_generator = zip(*_gather(ddp, own), strict=True)
+    by_generator = zip(*gather(ddp, own), strict=True)
     first_ranks = [of_ranks.index(checksum) for of_ranks, checksum in zip(by_generator, own, strict=True)]
     seed_generators(seed)  # A model may span further devices.
     seed_each_generator([seed_of((*entropy, rank)) if rank else seed for rank in first_ranks], ddp.device)
 
 
-def _gather(ddp: DistributedDataParallel, value: Any) -> list[Any]:
+def gather(ddp: DistributedDataParallel, value: Any) -> list[Any]:
+    """Return the value of every rank."""
     gathered: list[Any] = [None] * dist.get_world_size(ddp.process_group)
     with torch.cuda.device(ddp.device if ddp.device.type == "cuda" else -1):  # NCCL sends from the current device.
         dist.all_gather_object(gathered, value, ddp.process_group)
@@ -146,7 +121,7 @@ def join_ranks(ddp: DistributedDataParallel, times: Sequence[Losses], batches: I
     """
     heads = list(times[0])
     losses = np.ma.stack([np.ma.stack([of_time[head] for head in heads]) for of_time in times])  # (time, head, sample)
-    gathered = _gather(ddp, (losses, _sample_indices(batches, losses.shape[-1])))
+    gathered = gather(ddp, (losses, _sample_indices(batches, losses.shape[-1])))
     shares, indices = zip(*gathered, strict=True)
     joined = np.ma.concatenate(shares, axis=-1)
     if None not in indices:
@@ -167,6 +142,21 @@ def require_all_samples(batches: Iterable[Any]) -> None:
         raise InputError(
             "valid_batches leave out some holdout samples; set drop_last=False in their loader and sampler"
         )
+
+
+@contextmanager
+def without_padding(batches: Iterable[Any]) -> Iterator[None]:
+    """Let a `DistributedSampler` repeat no sample. The ranks may then have different numbers of batches."""
+    if type(_find_sampler(batches)) is not DistributedSampler:  # A subclass may divide the samples in its own way.
+        yield
+        return
+    sampler = _find_sampler(batches)
+    sizes, count = (sampler.total_size, sampler.num_samples), len(sampler.dataset)
+    sampler.total_size, sampler.num_samples = count, len(range(sampler.rank, count, sampler.num_replicas))
+    try:
+        yield
+    finally:
+        sampler.total_size, sampler.num_samples = sizes
 
 
 def _find_sampler(batches: Iterable[Any]) -> Any:
