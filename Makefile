@@ -8,15 +8,23 @@ STAMP := $(VENV)/.installed
 USER_STAMP := $(VENV)/.installed-user
 BOUNDS_VENV = .venv-$@
 DURATIONS := test-results
+NO_LINKS := the symbolic links in gblend/ have become text files; use `git clone -c core.symlinks=true`, or unpack with `unzip`
 USER_EXTRAS := azure,backbones,demo,gcs,huggingface,lance,lightning,mlflow,onnx,s3,tensorboard,tune,wandb,webdataset
 
-.PHONY: install venv demo demo-ray demo-keypad test test-quick test-slow test-release test-deep compat previous-tests lower-bounds upper-bounds lint types docs clean
+# Packages of another environment, as modules of a cluster or ROS add them, would hide the pinned ones.
+unexport PYTHONPATH PYTHONHOME
+
+.PHONY: install links venv demo demo-ray demo-keypad test test-quick test-slow test-release test-deep compat previous-tests lower-bounds upper-bounds lint types docs clean
 
 # For users: what the README's commands need.
 install: $(USER_STAMP)
 
 # For contributors: all extras, and the development tools.
-venv: $(STAMP)
+venv: links $(STAMP)
+
+# The type checker, the import linter and the manual find three subpackages only through symbolic links.
+links:
+	@: $(foreach link,jobs pipelines schemas,$(if $(wildcard gblend/$(link)/__init__.py),,$(error $(NO_LINKS))))
 
 # An environment keeps its Python: `venv` of another one would mix the two. `make clean` removes it.
 define install_extras

@@ -17,7 +17,7 @@ from pathlib import Path
 
 from gblend.config import ComputeConfig
 from gblend.demo.atari import GAMES, ClipPlan, generate, plan_clips
-from gblend.demo.ray_jobs import SUBMIT, WORKERS, arguments, command_text
+from gblend.demo.ray_jobs import SUBMIT, arguments, command_text
 from gblend.jobs.cli import main, prints_log, refuse_unused
 from gblend.jobs.compare import compare
 from gblend.jobs.demo_steps import generate_keypad, stage
@@ -27,7 +27,6 @@ from gblend.jobs.shell import gblend_here
 from gblend.jobs.terminal import Result, echo, terminal_columns
 from gblend.pipelines.sources.build import SpanFlags
 from gblend.process.logs import EPOCHS, muted
-from gblend.process.machine_limits import count_cores
 from gblend.process.progress import progress
 from gblend.recipes import demo as recipe
 from gblend.schemas.features import FlowSpec, RgbSpec
@@ -126,8 +125,10 @@ def keypad_on_ray(out: Path, *, seed: int) -> Result:
     """Generate the keypad videos, and submit the jobs that show joint training hurt, and its remedy."""
     # Not at the top, because they import OpenCV and PyTorch, which `--help` must not wait for.
     from gblend.demo import keypad_jobs
+    from gblend.demo.machine import prepare_machine
     from gblend.results.text_format import wrapped
 
+    cpus = prepare_machine()
     root = (out / "ray-keypad").resolve()
     if keypad_jobs.is_of_earlier_demo(root):
         echo(f"{root} has the demo of an earlier release, so this one writes to ray-keypad-2 beside it")
@@ -135,7 +136,7 @@ def keypad_on_ray(out: Path, *, seed: int) -> Result:
     steps = 2 + len(keypad_jobs.JOBS)
     with claim_output(str(root)):
         generate_keypad(str(root), seed=seed, steps=steps)
-        submit_jobs(keypad_jobs.JOBS, root, steps=steps, is_brief=True)
+        submit_jobs(keypad_jobs.JOBS, root, cpus=cpus, steps=steps, is_brief=True)
         summary = keypad_jobs.read_summary(str(root))
     paths = {name: f"{root}/{name}" for name in ("comparison", "search")}
     paths["predictions"] = f"{root}/predictions.parquet"
@@ -148,13 +149,15 @@ def atari_on_ray(root: Path, *, seed: int) -> Result:
     """Record one game, and submit the jobs that lead from its clips to predictions."""
     # Not at the top, because they import PyTorch, which `--help` must not wait for.
     from gblend.demo import atari_jobs
+    from gblend.demo.machine import prepare_machine
     from gblend.inference.parquet.directory import read_parts
 
+    cpus = prepare_machine()
     plans = atari_jobs.plan_game(root / "videos", seed=seed)
     steps = 3 + len(atari_jobs.JOBS)
     with claim_output(str(root)):
         record_clips(plans, root, steps=steps)
-        submit_jobs(atari_jobs.JOBS, root, steps=steps, is_brief=False)
+        submit_jobs(atari_jobs.JOBS, root, cpus=cpus, steps=steps, is_brief=False)
     paths = {"run": f"{root}/run", "search": f"{root}/search", "predictions": f"{root}/predictions.parquet"}
     score, examples = atari_jobs.score_predictions(read_parts(paths["predictions"]), plans)
     echo(f"the cluster has stopped\n\n{score}\n\n{examples}\n")
@@ -165,7 +168,7 @@ def atari_on_ray(root: Path, *, seed: int) -> Result:
     return Result(path=f"{paths['run']}/{REPORT_FILE}", data={"score": asdict(score), **paths})
 
 
-def submit_jobs(jobs: Mapping[str, str], root: Path, *, steps: int, is_brief: bool) -> None:
+def submit_jobs(jobs: Mapping[str, str], root: Path, *, cpus: int, steps: int, is_brief: bool) -> None:
     """Start a cluster and submit the jobs to it, as the last of ``steps`` steps.
 
     ``is_brief`` shows the commands with ``$OUT``, and of their output only progress, warnings and results.
@@ -175,8 +178,7 @@ def submit_jobs(jobs: Mapping[str, str], root: Path, *, steps: int, is_brief: bo
     first = steps - len(jobs)
     with ExitStack() as cluster:
         with stage(first, "starting a Ray cluster on this machine", steps=steps):
-            # On a single core, the workers take turns.
-            head = cluster.enter_context(start_head(num_cpus=max(WORKERS, count_cores()), is_brief=is_brief))
+            head = cluster.enter_context(start_head(num_cpus=cpus, is_brief=is_brief))
             echo(f"Ray's dashboard, until the demo ends: {head.address}")
             echo(f"it asks for the token in this file:   {head.token_file}")
         for number, (title, command) in enumerate(jobs.items(), start=first + 1):

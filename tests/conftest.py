@@ -33,6 +33,10 @@ if (TYPE_CHECKS := os.environ.get("GBLEND_TYPE_CHECKS")) != "0":  # They take ti
 os.environ.setdefault("OMP_NUM_THREADS", "1")
 # Without credentials, the clients of S3 and Google Cloud would ask a metadata address for some.
 os.environ["AWS_EC2_METADATA_DISABLED"] = os.environ["NO_GCE_CHECK"] = "true"
+# The servers of the tests listen on loopback, which a proxy cannot reach.
+if any(name.lower().endswith("_proxy") for name in os.environ):
+    for name in ("no_proxy", "NO_PROXY", "no_grpc_proxy"):
+        os.environ[name] = ",".join(filter(None, [os.environ.get(name), "127.0.0.1,localhost,::1"]))
 
 load_profile()
 

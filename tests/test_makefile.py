@@ -1,5 +1,6 @@
-"""The Makefile chooses a supported Python."""
+"""The Makefile chooses a supported Python, and is not misled by the environment or by a copy without links."""
 
+import os
 import shutil
 import subprocess
 import sys
@@ -72,3 +73,24 @@ def test_the_workflow_tests_the_oldest_and_the_newest_python():
     matrix = yaml.safe_load((ROOT / ".github/workflows/test.yml").read_text())["jobs"]["test"]["strategy"]["matrix"]
     assert matrix["python"] == [f"3.{OLDEST}"]
     assert matrix["include"] == [{"python": f"3.{NEWEST}", "part": "test"}]
+
+
+def test_the_packages_of_another_environment_are_ignored():
+    other = {**os.environ, "PYTHONPATH": "/other", "PYTHONHOME": "/other"}
+    command = ["make", "-s", "--no-print-directory", "-f", "Makefile", "-f", "-", "show"]
+    shown = subprocess.check_output(command, input="show: ; env", cwd=ROOT, env=other, text=True)
+    assert "PATH=" in shown
+    assert "=/other" not in shown
+
+
+@pytest.mark.parametrize(("target", "needs_links"), [("test", True), ("lint", True), ("demo-ray", False)])
+def test_links_that_have_become_text_files_are_named_by_the_targets_that_need_them(target, needs_links, tmp_path):
+    shutil.copy(ROOT / "Makefile", tmp_path)
+    (tmp_path / "gblend").mkdir()
+    for name in ("jobs", "pipelines", "schemas"):
+        (tmp_path / "gblend" / name).write_text(f"../{name}")
+        (tmp_path / name).mkdir()
+    for name in ("pyproject.toml", "constraints.txt", "constraints-ray.txt"):
+        (tmp_path / name).touch()
+    ended = subprocess.run(["make", "--dry-run", target], cwd=tmp_path, capture_output=True, text=True, check=False)
+    assert ("symbolic links in gblend/" in ended.stderr) == (ended.returncode != 0) == needs_links

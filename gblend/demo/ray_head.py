@@ -25,6 +25,7 @@ from typing import Any
 
 from gblend.demo import supervisor
 from gblend.demo.ray_jobs import SUBMIT
+from gblend.demo.ray_log import with_errors_of_ray
 from gblend.errors import ClusterError, InputError, JobError
 from gblend.process.brief_log import BRIEF_VARIABLE
 from gblend.process.logs import RELAYED
@@ -32,6 +33,7 @@ from gblend.process.termination import GRACE_S, Terminated
 from gblend.ray_internals.access import new_token_environment
 from gblend.storage.shared_memory import remove_unused_memory
 from gblend.supported import RAY_REMEDY
+from gblend.workers.head_needs import quoted_python
 from gblend.workers.session import (
     make_head_directory,
     memory_of_allocation,
@@ -78,7 +80,9 @@ class RayHead:
     def submit(self, command: Sequence[str]) -> None:
         """Run a command with ``ray job submit``, and log its output. Raise `JobError` unless it succeeds."""
         earlier, title = self._jobs(), " ".join(command[:2])
-        client = subprocess.run([*SUBMIT, *command], env=self.environment, capture_output=True, errors="replace")
+        flags = [f"--runtime-env-json={json.dumps(quoted_python())}"] if quoted_python() else []
+        line = [*SUBMIT[:-1], *flags, SUBMIT[-1], *command]
+        client = subprocess.run(line, env=self.environment, capture_output=True, errors="replace")
         if client.returncode != 0:
             raise ClusterError(f"`{title}` could not be submitted: {_last_line(client.stdout + client.stderr)}")
         name = next(name for name in self._jobs() if name not in earlier)
@@ -141,6 +145,7 @@ def start_head(*, num_cpus: int, is_brief: bool = False) -> Iterator[RayHead]:
     with ExitStack() as stack:
         scratch, directory = make_head_directory()
         stack.callback(scratch.remove)
+        stack.enter_context(with_errors_of_ray(Path(directory)))
         stack.callback(remove_unused_memory)  # A job that is killed leaves its clips there.
         # The dashboard would query whatever listens on port 9090. This port refuses, as on a host without Prometheus.
         no_prometheus = stack.enter_context(socket.socket())

@@ -9,6 +9,7 @@ import hashlib
 import multiprocessing.util
 import os
 import socket
+import sys
 import tempfile
 import threading
 from collections.abc import Iterator
@@ -150,6 +151,32 @@ def limit_allocations(limit_bytes: int) -> None:
     resource.setrlimit(resource.RLIMIT_DATA, (soft, hard))
 
 
+def private_bytes() -> int:
+    """Return the memory that this process shares with no file; 0 without Linux."""
+    return _kibibytes(PROC / "self/status", "RssAnon") or 0
+
+
+def raise_thread_limit() -> int | None:
+    """Raise ``ulimit -u`` to its hard limit, and return that. On Linux, it counts all threads of the user.
+
+    Return None if there is no limit, as for root, or if threads do not count, as on macOS.
+    """
+    if sys.platform != "linux" or user_id() == 0:
+        return None
+    try:
+        _, hard = resource.getrlimit(resource.RLIMIT_NPROC)
+        resource.setrlimit(resource.RLIMIT_NPROC, (hard, hard))
+    except (OSError, ValueError):  # A sandbox may hide or lock the limit.
+        return None
+    return None if hard == resource.RLIM_INFINITY else hard
+
+
+def count_user_threads() -> int:
+    """Return the threads of all other processes of the user that this process can see."""
+    others = (path for path in PROC.glob("[0-9]*/status") if path.parent.name != str(os.getpid()))
+    return sum(_status_number(path, "Threads") or 0 for path in others if _status_number(path, "Uid") == user_id())
+
+
 def process_table_id() -> str:
     """Return a name that processes share if a process id means the same to them: one machine, boot and container."""
     parts = [socket.gethostname(), _read(PROC / "sys/kernel/random/boot_id")]
@@ -203,6 +230,11 @@ def machine_free_bytes() -> int:
     return free or 0
 
 
+def can_read_free_memory() -> bool:
+    """Whether `machine_free_bytes` is what other programs leave."""
+    return _kibibytes(PROC / "meminfo", "MemAvailable") is not None
+
+
 MEMORY_FILES = (
     ("memory.max", "memory.current", ("inactive_file", "active_file")),
     ("memory.high", "memory.current", ("inactive_file", "active_file")),
@@ -242,8 +274,14 @@ def _cgroups(controller: str) -> Iterator[Path]:
 
 def _kibibytes(path: Path, name: str) -> int | None:
     """Return in bytes what a line such as ``MemAvailable: 8 kB`` states."""
+    number = _status_number(path, name)
+    return None if number is None else number * 1024
+
+
+def _status_number(path: Path, name: str) -> int | None:
+    """Return the first number of a line such as ``Threads: 8``."""
     lines = (line.split() for line in _read(path).splitlines() if line.startswith(f"{name}:"))
-    return next((int(words[1]) * 1024 for words in lines), None)
+    return next((int(words[1]) for words in lines), None)
 
 
 def _read(path: Path) -> str:

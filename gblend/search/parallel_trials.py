@@ -13,6 +13,8 @@ from gblend.workers.placement import (
     amounts_text,
     count_fitting_workers,
     fitting_runs,
+    head_bytes_of,
+    needs_text,
     resources_of,
     without_clips,
 )
@@ -20,12 +22,8 @@ from gblend.workers.resources import added_runs, cluster_nodes
 
 logger = logging.getLogger(__name__)
 
-GROUP_HEAD_BYTES = 940_000_000
-"""Memory that a trial of several workers takes on the driver's node, as measured with Ray 2.61: the controller of Ray
-Train with its helpers, the group's relay, and Tune's process."""
-
 SINGLE_HEAD_BYTES = 150_000_000
-"""The same for a trial of one worker, which has only Tune's process there."""
+"""Memory that a trial of one worker takes on the head node, where it has only Tune's process."""
 
 
 def with_parallel_trials(
@@ -65,10 +63,10 @@ def max_parallel_trials(
     if asked := asked or compute.parallel_runs:
         return asked, f"{_side_by_side(asked)}: {why} (as asked for)"
     count = max(1, workers // compute.world_size)
+    trial_bytes = _trial_bytes(compute)
     if plan is not None and (in_memory := _count_in_memory(nodes, compute, plan)) < count:
         count = in_memory
-        why = _memory_text(f"each worker needs about {plan.memory_bytes / 1e9:.1f} GB")
-    trial_bytes = GROUP_HEAD_BYTES if compute.world_size > 1 else SINGLE_HEAD_BYTES
+        why = _memory_text(needs_text(memory_bytes=plan.memory_bytes, head_bytes=trial_bytes))
     if head_bytes is not None and (on_head := max(1, head_bytes // trial_bytes)) < count:
         count = on_head
         why = _memory_text(f"each takes {trial_bytes / 1e9:g} GB of the {head_bytes / 1e9:.1f} free on the head node")
@@ -76,7 +74,12 @@ def max_parallel_trials(
 
 
 def _count_in_memory(nodes: Sequence[Resources], compute: ComputeConfig, plan: Plan) -> int:
-    return fitting_runs(without_clips(nodes, compute, [plan]), compute, memory_bytes=plan.memory_bytes)
+    nodes = without_clips(nodes, compute, [plan])
+    return fitting_runs(nodes, compute, memory_bytes=plan.memory_bytes, head_bytes=_trial_bytes(compute))
+
+
+def _trial_bytes(compute: ComputeConfig) -> int:
+    return head_bytes_of(compute) or SINGLE_HEAD_BYTES
 
 
 def _side_by_side(count: int) -> str:

@@ -17,6 +17,7 @@
 ``probe_service.py`` trains probes beside their run, and ``evaluate_run.py`` evaluates one. ``embed_workers.py`` adds
 features to a dataset, in the actors of ``actor_pool.py``, which also predict. ``ray_loader.py`` reads clips with Ray
 Data. ``session.py`` joins a cluster or starts a private one, which `gblend.ray_internals` protects.
+``head_needs.py`` checks the machine before that.
 ``cross_validation.py`` trains the folds of `gblend.auto`. ``in_trial.py`` has the resources in a user's own Tuner.
 ``ray_dataset.py`` opens a dataset for Ray Data, and ``ray_storage.py`` the directory of Ray Train and Ray Tune.
 """

@@ -31,6 +31,7 @@ from gblend.ray_internals.data import NOISY_LOGGERS
 from gblend.ray_internals.submission import is_ray_client, read_reservation
 from gblend.storage.scratch import Scratch, make_scratch
 from gblend.supported import RAY_REMEDY, is_untested
+from gblend.workers.head_needs import PRIVATE_CLUSTER_THREADS, prepare_for_head, quoted_python
 
 logger = logging.getLogger(PROGRESS)
 
@@ -170,6 +171,7 @@ def _start(num_cpus: int | None) -> Scratch | None:
             ray.init(address=address, runtime_env=_added_runtime_env(), **quiet)
         scratch = None
     else:
+        prepare_for_head(threads=PRIVATE_CLUSTER_THREADS)
         scratch, directory = make_head_directory()
         environment = private_head_environment(scratch.path)
         # Workers need the user's credentials and cached models.
@@ -179,7 +181,7 @@ def _start(num_cpus: int | None) -> Scratch | None:
                 address="local",
                 include_dashboard=False,
                 num_cpus=count_cores() if num_cpus is None else num_cpus,
-                runtime_env={"env_vars": of_workers, **WORKER_SETUP},
+                runtime_env={"env_vars": of_workers, **WORKER_SETUP, **quoted_python()},
                 _temp_dir=directory,
                 **memory_of_allocation(),
                 **quiet,

@@ -61,7 +61,8 @@ def forked_workers(folder: Path, modules: Sequence[str]) -> Iterator[None]:
             program = folder / name
             program.write_text(f'#!/bin/sh\nexec {shlex.join([sys.executable, "-IS", __file__, name])} "$@"\n')
             program.chmod(0o700)
-            raylet = [part.replace(f"{option}{sys.executable} ", f"{option}{program} ") for part in command]
+            python = subprocess.list2cmdline([sys.executable])  # As Ray quotes it.
+            raylet = [part.replace(f"{option}{python} ", f"{option}{program} ") for part in command]
             command = [sys.executable, "-IS", __file__, "raylet", name, " ".join(modules), *raylet]
         return start(command, *arguments, **options)
 

@@ -4,6 +4,7 @@ import pytest
 
 from gblend.config import ComputeConfig, TrainConfig
 from gblend.methods import RunSpec
+from gblend.ray_internals.submission import HEAD_NODE
 from gblend.runs.plan import Plan, PlannedRun
 from gblend.workers.local_worker import worker_environment
 from gblend.workers.placement import (
@@ -79,6 +80,23 @@ def test_runs_leave_memory_for_the_clips_that_they_share(clips_gib, compute, run
     assert line is None if text is None else text in line
 
 
+@pytest.mark.parametrize(
+    ("compute", "memory_gb", "runs"),
+    [
+        ({"workers": 2}, 3.8, 1),  # A run takes 2 x 0.5 GB for its workers, and 0.94 GB for Ray Train.
+        ({"workers": 2}, 3.9, 2),
+        ({"workers": 2}, 64.0, 6),
+        ({"workers": 2, "parallel_runs": 3}, 3.8, 3),
+        ({}, 3.8, 7),
+    ],
+)
+def test_the_processes_of_ray_train_count_for_each_run(compute, memory_gb, runs):
+    planned = tuple(PlannedRun(spec=RunSpec(method="equal", seed=seed), directory="") for seed in range(20))
+    plan = Plan(data="", config=TrainConfig(name="test"), runs=planned, memory_bytes=500_000_000)
+    node = {"CPU": 12.0, "memory": memory_gb * 1e9, HEAD_NODE: 1.0}
+    assert runs_at_once([node], ComputeConfig(**compute), [plan])[0] == runs
+
+
 EIGHT_GPUS = {"workers": 8, "gpus_per_worker": 1.0}
 
 
@@ -90,6 +108,7 @@ EIGHT_GPUS = {"workers": 8, "gpus_per_worker": 1.0}
         ([{"CPU": 2.0, "memory": 3e9}], {}, None, 0),  # The second worker would land on this node.
         ([{"CPU": 2.0, "memory": 8e9}], {"parallel_runs": 1}, None, 0),
         ([], EIGHT_GPUS, None, 4),
+        ([{"CPU": 0.0, "memory": 2e9, HEAD_NODE: 1.0}], EIGHT_GPUS, None, 2),
         ([], EIGHT_GPUS, 20.0, 2),
         ([], {"gpus_per_worker": 0.5}, 1.0, 2),
     ],
