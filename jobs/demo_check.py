@@ -1,10 +1,18 @@
 """``gblend demo --keypad`` with ``--gpus`` or ``--workers``, which checks a user's cluster."""
 
+from collections.abc import Sequence
 from dataclasses import asdict
 
 from gblend.demo import keypad
 from gblend.demo.check_jobs import CheckSize
-from gblend.demo.check_verdict import count_correct, evidence_text, find_faults, stored_hardware, training_loss_nats
+from gblend.demo.check_verdict import (
+    count_correct,
+    evidence_text,
+    find_failed_trials,
+    find_faults,
+    stored_hardware,
+    training_loss_nats,
+)
 from gblend.demo.keypad_jobs import read_models, read_summary
 from gblend.demo.ray_jobs import arguments, command_text
 from gblend.errors import InputError, JobError
@@ -42,6 +50,9 @@ def check_cluster(out: str, *, gpus: int | None, workers: int | None, seed: int)
             with stage(number, name, steps=steps):
                 echo(command_text(command))
                 call_job(name, words)
+            # The repeated trial may win, and `predict` would then refuse the predictions of the former winner.
+            if name == "tune" and (faults := find_failed_trials(load_trials(f"{root}/search"))):
+                raise JobError(_failure_text("check", faults, root=root))
         return report_check(root, has_run=_finished_work(root) != finished_before)
 
 
@@ -60,6 +71,10 @@ def _finished_work(root: str) -> set[str]:
     return {name for name in Store(root).find_files() if name.rpartition("/")[2] in marks}
 
 
+def _failure_text(check: str, faults: Sequence[str], *, root: str) -> str:
+    return f"the {check} has failed: {'; '.join(faults)}. The logs and reports are in {root}."
+
+
 def report_check(root: str, *, has_run: bool) -> Result:
     """Print the stored scores, and return the verdict or raise it. ``has_run`` tells whether any work was left."""
     paths = {name: f"{root}/{name}" for name in ("comparison", "search")}
@@ -70,12 +85,10 @@ def report_check(root: str, *, has_run: bool) -> Result:
     losses_nats = {model: training_loss_nats(run) for model, run in runs.items()}
     counts = {"correct_clips": count_correct(read_parts(paths["predictions"])), "test_clips": keypad.CLIPS["test"]}
     echo(f"\n{summary.table()}\n\n{evidence_text(hardware, **counts)}")
-    failed_trials = [trial.number for trial in load_trials(paths["search"]) if trial.state == "failed"]
-    has_run = has_run or bool(failed_trials)  # Every start tries them again.
     caveat = "" if has_run else f" {NOTHING_CHECKED}"
     check = "check" if has_run else "stored check"
-    if faults := find_faults(summary.accuracies, losses_nats, failed_trials=failed_trials, **counts):
-        raise JobError(f"the {check} has failed: {'; '.join(faults)}. The logs and reports are in {root}.{caveat}")
+    if faults := find_faults(summary.accuracies, losses_nats, **counts):
+        raise JobError(_failure_text(check, faults, root=root) + caveat)
     return Result(
         path=f"{paths['search']}/{REPORT_FILE}",
         text=f"The {check} has passed: all models have learned, and the predictions match the winner's score.{caveat}",

@@ -80,6 +80,8 @@ class ComputeConfig:
     log_every: int = 50
     """Steps between two records of losses, gradient norms and speed, in ``steps.jsonl`` and at the services of ``log``.
     A run that diverges ends within as many steps."""
+    check_workers: bool = False
+    """Fail after an epoch if the parameters of the workers differ or a loss is not finite, as a dry run does."""
     in_process: bool = False
     """Train in the calling process, one run after another, for ``breakpoint()``, a profiler or a class in a notebook.
     The results are the same."""

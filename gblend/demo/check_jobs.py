@@ -10,7 +10,7 @@ from gblend.demo.keypad_jobs import SETTINGS, job_commands
 from gblend.errors import InputError
 from gblend.process.machine_limits import can_add_nodes
 from gblend.workers.gpu_choice import LOCAL_NORM_CLIPS
-from gblend.workers.gpu_nodes import gpu_nodes
+from gblend.workers.gpu_nodes import find_gpus
 from gblend.workers.resources import require_room
 
 
@@ -37,7 +37,7 @@ class CheckSize:
 
     def commands(self) -> list[str]:
         """Return the commands of the four jobs, in which ``$OUT`` stands for the directory."""
-        training = f"--{self.flag} {self.count}"
+        training = f"--{self.flag} {self.count} --check-workers"
         predict = ""
         if self.flag == "gpus":
             # Each GPU worker counts as a CPU, so the job asks an autoscaler for no more GPUs than have trained.
@@ -55,4 +55,4 @@ class CheckSize:
         if can_add_nodes():
             require_room(compute, spread=False)
         else:
-            gpu_nodes(compute)
+            find_gpus(compute)

@@ -8,10 +8,11 @@ import pyarrow as pa
 from gblend.demo.keypad_jobs import Accuracies
 from gblend.results.text_format import decimal
 from gblend.runs.finished_runs import FinishedRun
+from gblend.search.trial_results import Trial
 
 LIMITS = Accuracies(frames=0.6, naive=0.45, equal=0.55, online=0.65, winner=0.65)
 """The test accuracy from which a model has learned: its lowest score in five draws of the videos, minus at least 0.2
-(docs/guides/keypad.md). Guessing scores 0.1. The order of the models is no condition, because one seed can change it."""
+(docs/guides/keypad.md). Guessing scores 0.1. The models' order is no condition, because one seed can change it."""
 
 MAX_TRAINING_LOSS_NATS = 0.4
 """A model that has learned fits its training clips: on CPUs, its loss there is below 0.1. If one of two workers gets
@@ -70,18 +71,25 @@ def count_correct(predictions: pa.Table) -> int:
     return sum(row["label"] == row["file"].split("/")[-2] for row in rows)
 
 
+def find_failed_trials(trials: Iterable[Trial]) -> list[str]:
+    """Return a fault for each failed trial. A search goes on without it, but its cause may be the cluster."""
+    return [
+        f"trial {trial.number} has failed ({trial.reason}), and the same command tries it again"
+        for trial in trials
+        if trial.state == "failed"
+    ]
+
+
 def find_faults(
     accuracies: Accuracies,
     training_losses_nats: Mapping[str, float],
     *,
-    failed_trials: Iterable[int],
     correct_clips: int,
     test_clips: int,
 ) -> list[str]:
     """Return why a check has failed; nothing if it has passed. ``correct_clips`` counts the written predictions."""
     limits = asdict(LIMITS)
-    # A search goes on without a failed trial, whose cause may be the cluster.
-    faults = [f"trial {number} has failed, and the same command tries it again" for number in failed_trials]
+    faults = []
     for model, score in asdict(accuracies).items():
         loss_nats = training_losses_nats[model]
         # Negated, so that NaN fails.

@@ -1,19 +1,15 @@
 """The `Runner` with two epochs: the first warms up, and the second is timed. It scores the run from its checkpoint."""
 
 import gc
-import math
-from collections.abc import Mapping
 from dataclasses import dataclass, field
-
-import torch
 
 from gblend.config import TrainConfig
 from gblend.data.batches import passes_per_epoch, steps_per_epoch
 from gblend.dry_run.saves import Save, SaveKind
 from gblend.errors import JobError
-from gblend.networks import distributed
 from gblend.process.phases import phase
 from gblend.runs.checkpoints import CheckpointManager
+from gblend.runs.epoch_check import require_finite
 from gblend.runs.make_trainer import RunSetup, TrainerParts
 from gblend.runs.run_state import RunState
 from gblend.runs.runner import Runner
@@ -31,9 +27,6 @@ SETUP = "the setup"
 
 MAX_REPEATED_STEPS = 50
 """Limit of ``min_epoch_steps``."""
-
-SAME_PARAMETERS = 1e-5
-"""Largest difference between workers, relative to a tensor's largest value. Processors may round differently."""
 
 
 def epoch_steps(clips: int, config: TrainConfig) -> int:
@@ -148,28 +141,3 @@ class ShortRunner(Runner):
             if saved.newest() is None:
                 raise JobError(f"the workers cannot read what they saved in {saved.directory}; use shared storage")
             return super()._train(run, saved, log)
-
-
-def require_finite(losses: Mapping[str, float]) -> None:
-    """Raise `JobError` unless the losses of all heads are finite."""
-    for head, loss in losses.items():
-        if not math.isfinite(loss):
-            raise JobError(f"the loss of {head} is {loss}; lower --optim.learning-rate, or check your custom code")
-
-
-@torch.no_grad()
-def check_epoch(trainer: Trainer) -> None:
-    """Raise `JobError` for a measured loss that is not finite, or if the parameters of the workers differ."""
-    with phase("checks"):
-        for scores in (trainer.history[-1].train, trainer.history[-1].heldout):
-            require_finite({f"{head} in eval mode": each.loss_nats for head, each in scores.items() if each.count})
-        for name, parameter in trainer.model.named_parameters():
-            if distributed.world_size() == 1 or not parameter.numel():
-                continue
-            first = distributed.all_reduce_sum(parameter.contiguous() * (distributed.rank() == 0))
-            is_same = bool((parameter - first).abs().max() <= SAME_PARAMETERS * first.abs().max())
-            if (rank := distributed.first_rank_without(is_same, device=parameter.device)) is not None:
-                raise JobError(
-                    f"workers 0 and {rank} have different values of {name}; custom code must change parameters and "
-                    "gradients alike on all workers"
-                )

@@ -16,7 +16,7 @@ from gblend.dry_run.hardware import all_reduce_s, device_time_s, least_free_byte
 from gblend.dry_run.projection import Projection
 from gblend.dry_run.sample import MAX_LOADERS, Reading, count_clips, count_steps, reading_of, sample_data, start_reading
 from gblend.dry_run.saves import peak_bytes
-from gblend.dry_run.short_run import SETUP, ShortRunner, StepTimer, check_epoch
+from gblend.dry_run.short_run import SETUP, ShortRunner, StepTimer
 from gblend.errors import JobError
 from gblend.methods import find_method
 from gblend.methods.linear import Linear
@@ -24,6 +24,7 @@ from gblend.methods.own_settings import with_own_settings
 from gblend.networks import distributed
 from gblend.process.logs import RUN_NOTES, muted
 from gblend.process.phases import PhaseLog, PhasePath, phase
+from gblend.runs.epoch_check import check_epoch
 from gblend.schemas.run import CHECKPOINT_FILE
 from gblend.storage.files import Store, delete
 from gblend.workers.worker import TrainRun, WorkerProcess, error_text

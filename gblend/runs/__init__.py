@@ -26,6 +26,7 @@ During training:
     saver.py               writes run_state.py to checkpoints.py, as often as save_rule.py allows
     history.py             measures every epoch; learning_check.py warns of a run that does not learn
     noisy_weights.py       warns of estimates that are mostly chance, also for finished runs
+    epoch_check.py         compares the workers' parameters, for a dry run and the check of a cluster
     model_selection.py     chooses the epoch whose model the run keeps
     recorder.py            hands the records to tracking/, and the time left to progress.py
     step_monitor.py        makes a record of every few steps, for step_log.py

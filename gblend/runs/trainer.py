@@ -24,6 +24,7 @@ from gblend.networks.model import BlendModel
 from gblend.process.logs import RUN_NOTES
 from gblend.process.phases import phase
 from gblend.runs.divergence import DivergenceCheck
+from gblend.runs.epoch_check import check_epoch
 from gblend.runs.former_members import FormerMembers
 from gblend.runs.head_regression import STATISTICS_BATCHES, fit_heads
 from gblend.runs.history import RunHistory
@@ -202,6 +203,8 @@ class Trainer(FormerMembers, RunState):
         (learner,) = self.train_state.learners
         self.divergence.update(self.train_state)
         self._measure(epoch, learner.mean_weights(), learning_rate, learner.values.values())
+        if self.compute.check_workers:  # Before the save, so that a run does not resume with such parameters.
+            check_epoch(self)
         if not self.train_state.has_diverged:  # The last finite checkpoint stays.
             self._select_model()
             if epoch == super_epoch.end_epoch or self.is_trained:

@@ -71,3 +71,23 @@ spec:
             volumes:
               - name: shared
                 persistentVolumeClaim: {claimName: gblend}
+      - groupName: cpu  # For the check of a cluster, which decodes videos. Training starts no such pod.
+        replicas: 0
+        minReplicas: 0
+        maxReplicas: 1
+        rayStartParams: {}
+        template:
+          spec:
+            restartPolicy: Never  # The autoscaler replaces a pod, and expects no second Ray node in it.
+            # serviceAccountName: gblend
+            containers:
+              - name: ray-worker
+                image: REGISTRY/gblend:cpu
+                resources:  # Data in a bucket need a volume at /tmp, and fsGroup (docs/clusters.md).
+                  requests: {cpu: "16", memory: 32Gi, ephemeral-storage: 4Gi}
+                  limits: {cpu: "16", memory: 32Gi}
+                volumeMounts:
+                  - {name: shared, mountPath: /shared}
+            volumes:
+              - name: shared
+                persistentVolumeClaim: {claimName: gblend}

@@ -130,13 +130,14 @@ def test_kubernetes_restarts_no_worker_of_the_autoscaler(path):
     assert {group["template"]["spec"].get("restartPolicy") for group in groups} == {"Never"}
 
 
-def test_the_rayjob_that_predicts_has_pods_that_may_decode_and_pods_with_a_gpu():
-    cluster = yaml.safe_load((CLUSTER / "rayjob-predict.yaml").read_text())["spec"]["rayClusterSpec"]
+@pytest.mark.parametrize("name", ["predict", "train"])
+def test_the_rayjobs_that_predict_or_run_the_check_have_pods_that_may_decode_and_pods_with_a_gpu(name):
+    cluster = yaml.safe_load((CLUSTER / f"rayjob-{name}.yaml").read_text())["spec"]["rayClusterSpec"]
     types = [_node_type_from_group_spec(group, is_head=False) for group in cluster["workerGroupSpecs"]]
-    assert [(each["labels"], "GPU" in each["resources"]) for each in types] == [
-        ({}, False),
-        ({"gblend-gpu": "yes"}, True),
-    ]
+    assert {"GPU" in each["resources"]: each["labels"] for each in types if each["max_workers"]} == {
+        False: {},
+        True: {"gblend-gpu": "yes"},
+    }
 
 
 def test_the_aws_cluster_runs_nothing_of_rays_example_settings():
@@ -217,7 +218,8 @@ def test_the_pods_of_a_rayjob_mount_volumes_they_have_and_run_the_image_s_ray(pa
 def test_the_nodes_of_a_training_rayjob_hold_its_workers_and_those_of_a_search_two_trials(name, groups):
     spec = yaml.safe_load((CLUSTER / f"rayjob-{name}.yaml").read_text())["spec"]
     flag = {name: float(value) for name, value in re.findall(r"--([a-z-]+) (\d+)", spec["entrypoint"])}
-    (group,) = spec["rayClusterSpec"]["workerGroupSpecs"]
+    group, *for_the_check = spec["rayClusterSpec"]["workerGroupSpecs"]
+    assert not any(each["replicas"] for each in for_the_check)
     node = group["template"]["spec"]["containers"][0]["resources"]["limits"]
     assert flag["gpus"] * groups == node["nvidia.com/gpu"] * group["maxReplicas"]
     assert flag.get("max-concurrent", 1) == groups

@@ -4,6 +4,7 @@ import json
 import os
 import signal
 import subprocess
+import time
 
 import fsspec
 import pyarrow as pa
@@ -12,6 +13,8 @@ import pytest
 
 from benchmarks.shared.processes import descendants
 from gblend.jobs.cli import main
+from tests.support.faulty_groups import command as faulty_command
+from tests.support.paths import ROOT
 
 
 @pytest.mark.parametrize(
@@ -39,6 +42,48 @@ def test_more_workers_than_the_cluster_has_are_refused_before_any_video(ray_sess
     assert main(["demo", "--keypad", "--out", str(tmp_path), flag, "15"]) == 1
     assert reason in capsys.readouterr().err
     assert [*tmp_path.iterdir()] == []
+
+
+def start_small_check(fault, out, *, workers):
+    """Start it on a private cluster."""
+    line = [*faulty_command(fault), "demo", "--keypad", "--out", out, "--workers", str(workers)]
+    return subprocess.Popen(line, cwd=ROOT, stdout=subprocess.PIPE, stderr=subprocess.STDOUT, text=True)
+
+
+@pytest.mark.release
+def test_workers_that_exchange_no_gradients_fail_the_check(tmp_path):
+    check = start_small_check("without_exchange", tmp_path, workers=2)
+    last = check.communicate()[0].splitlines()[-1]
+    assert check.returncode == 1
+    assert "workers 0 and 1 have different values of" in last
+    assert "they do not exchange their gradients" in last
+    assert not [*tmp_path.rglob("result.json")]
+
+
+@pytest.mark.release
+def test_a_first_all_reduce_that_hangs_is_reported_as_that(tmp_path):
+    log = start_small_check("hanging_at_first", tmp_path, workers=2).communicate()[0]
+    before, _, after = log.partition("warning: the workers have started, but their first all-reduce has not ended")
+    assert "NCCL" in after.splitlines()[0]
+    assert "epoch 1" not in before
+    assert "the check has failed: the model of the frames alone has not learned" in after, "it has only 40 clips"
+
+
+@pytest.mark.release
+def test_the_check_stops_at_a_failed_trial_and_the_same_command_reaches_the_verdict(tmp_path):
+    root = tmp_path / "keypad-workers-1"
+    first = start_small_check("healthy", tmp_path, workers=1)
+    while first.poll() is None and not (root / "search/search.json").exists():
+        time.sleep(0.02)
+    blocked = root / "search/trials/0001/run"
+    blocked.parent.mkdir(parents=True)
+    blocked.touch()
+    assert "error: the check has failed: trial 1 has failed (" in first.communicate()[0]
+    assert not (root / "predictions.parquet").exists()
+
+    blocked.unlink()
+    last = start_small_check("healthy", tmp_path, workers=1).communicate()[0].splitlines()[-1]
+    assert last.startswith("error: the check has failed: the model of the frames alone has not learned")
 
 
 def kill_driver_at(job_server, command, part):

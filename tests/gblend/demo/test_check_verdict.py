@@ -16,12 +16,10 @@ from tests.support.paths import ROOT
 GOOD = Accuracies(frames=0.85, naive=0.79, equal=0.82, online=0.9, winner=0.9)
 
 
-def faults_of(accuracies, *, correct_clips=None, failed_trials=(), **losses_nats):
+def faults_of(accuracies, *, correct_clips=None, **losses_nats):
     correct_clips = round(300 * accuracies.winner) if correct_clips is None else correct_clips
     losses_nats = dict.fromkeys(Accuracies.__slots__, 0.1) | losses_nats
-    return find_faults(
-        accuracies, losses_nats, failed_trials=failed_trials, correct_clips=correct_clips, test_clips=300
-    )
+    return find_faults(accuracies, losses_nats, correct_clips=correct_clips, test_clips=300)
 
 
 def test_the_draws_of_the_guide_pass_with_a_wide_margin():
@@ -53,10 +51,6 @@ def test_a_model_that_does_not_fit_its_training_clips_fails_the_check(model, los
     """So does training in which one of two workers gets wrong labels."""
     (fault,) = faults_of(GOOD, **{model: loss_nats})
     assert f"has not learned its training clips (loss {loss_nats:.2f}, allowed 0.4)" in fault
-
-
-def test_a_failed_trial_fails_the_check_although_the_search_has_a_winner():
-    assert faults_of(GOOD, failed_trials=[1]) == ["trial 1 has failed, and the same command tries it again"]
 
 
 def test_a_winner_that_guesses_fails_the_check_although_its_predictions_match():
@@ -102,6 +96,7 @@ def test_runs_on_different_hardware_are_all_named():
 def test_the_jobs_are_those_of_the_demo_on_other_workers(flag, count, training, prediction, monkeypatch, capsys):
     preprocess, compare, tune, predict = JOBS.values()
     commands = CheckSize(flag=flag, count=count).commands()
+    training = training.replace(f"--{flag} {count}", f"--{flag} {count} --check-workers")
     assert commands == [
         preprocess,
         compare.replace("--workers 2", training),
