@@ -19,6 +19,7 @@ from gblend.embedding.finished_dataset import EmbedShards, embed_here
 from gblend.embedding.shard_threads import embed_in_threads, suits_shard_threads, with_divided_batch
 from gblend.embedding.transcribe_dataset import TranscribeConfig, transcribe_dataset
 from gblend.errors import InputError
+from gblend.networks.gpu_support import require_gpu_here
 from gblend.process.global_state import compute_threads
 from gblend.process.logs import log_engine
 from gblend.process.machine_limits import count_cores, count_threads, is_on_cluster
@@ -112,6 +113,8 @@ def on_devices(
         return embed
 
     with claim_output(config.data), progress(title, "clips") as bar:
+        if not is_on_cluster() and (device == "cuda" or (device == "auto" and torch.cuda.is_available())):
+            require_gpu_here()
         if is_on_cluster() or (device != "cpu" and torch.cuda.device_count() > 1):
             from gblend.workers.embed_workers import embed_on_cluster  # Only here, because Ray takes a second to load.
 
@@ -120,8 +123,6 @@ def on_devices(
                     "Ray Data", partial(embed_on_cluster, device=device, accelerator_type=accelerator_type)
                 )
                 return work(config, step=bar.step, embed_shards=on_cluster)
-        if device == "cuda" and not torch.cuda.is_available():
-            raise InputError("device cuda: there is no such GPU here; leave --device out")
         threads, here = count_threads(), embed_here
         if device != "cpu" and torch.cuda.is_available():
             config = replace(config, device="cuda")

@@ -9,7 +9,6 @@ from typing import Any, Literal
 
 import numpy as np
 import pyarrow as pa
-import torch
 
 from gblend.detection.curves import Curves, window_s
 from gblend.detection.find_events import ChosenRules, choose_rules, find_events, rules_for
@@ -18,6 +17,7 @@ from gblend.errors import InputError, JobError, shorten
 from gblend.inference.file_prediction import LIMITS, decode_job
 from gblend.inference.inputs.sources import sources_below
 from gblend.inference.loaded_model import LoadedModel
+from gblend.networks.gpu_support import usable_gpus
 from gblend.pipelines.annotations import BadRows, events_by_video, read_events
 from gblend.pipelines.annotations.frame_folders import explain_frames
 from gblend.pipelines.annotations.match_files import stems
@@ -87,7 +87,7 @@ def evaluate_events(
     if not (annotations and media.url):
         raise InputError("--events needs --annotations, such as clips.events.csv beside the manifest, and --videos")
     require(0 < stride_s < float("inf"), "stride_s", "a positive number of seconds", stride_s)
-    if device == "cuda" and not (torch.cuda.is_available() or is_on_cluster()):
+    if device == "cuda" and not (is_on_cluster() or usable_gpus("gpus_per_worker")):
         raise InputError("gpus_per_worker: there is no GPU here that CUDA can use; leave it out")
     flags: Any = {"threshold": threshold, "smooth": smooth, "shortest_s": min_duration_s}
     listing = list_videos(media)

@@ -8,6 +8,7 @@ versions are refused.
 import logging
 from collections.abc import Iterator
 from contextlib import contextmanager
+from typing import Any
 
 import torch
 from torch import nn
@@ -18,6 +19,7 @@ from gblend.networks import distributed
 from gblend.networks.backbones.backbone import PatchLayer
 from gblend.networks.backbones.encoder import PretrainedEncoder
 from gblend.networks.batch_norm import exclude_from_compilation, has_synced_batch_norm, sync_batch_norm
+from gblend.networks.gpu_support import OLDER_GPUS
 from gblend.networks.model import BlendModel
 from gblend.networks.resnet import Trunk
 from gblend.schemas import FeatureSpec
@@ -37,7 +39,7 @@ def require_audio_rate(model: BlendModel, features: FeatureSpec) -> None:
 
 def prepare_for_training(model: BlendModel, config: TrainConfig, compute: ComputeConfig) -> None:
     """Apply the settings for BatchNorm, cuDNN, memory format and compilation in place. Copies of branches have them."""
-    prepare_cudnn(model, compute)
+    prepare_backends(model, compute)
     if config.batch_norm == "sync":
         sync_batch_norm(model)
     for part in model.modules():
@@ -53,26 +55,40 @@ def prepare_for_training(model: BlendModel, config: TrainConfig, compute: Comput
         model.compile_parts()
 
 
-def prepare_cudnn(network: nn.Module, compute: ComputeConfig) -> None:
-    """Check cuDNN's version for a model that trains on a GPU, and apply ``compute.cudnn`` to this process.
+def prepare_backends(network: nn.Module, compute: ComputeConfig) -> None:
+    """Check cuDNN's version for a model that trains on a GPU, and set PyTorch's backends in this process.
 
     The driver may call it with a model on the CPU, so that a faulty version is found before workers start.
     """
     on_gpu = any(parameter.is_cuda for parameter in network.parameters())
     if on_gpu or compute.gpus_per_worker > 0.0:
         require_working_cudnn(network)
+        if (triton := _native_triton()) is not None:
+            triton.enabled = False
     if on_gpu:
         torch.backends.cudnn.benchmark = compute.cudnn == "benchmark"
 
 
 @contextmanager
-def restoring_cudnn() -> Iterator[None]:
-    """Undo `prepare_cudnn` after a ``with`` block, because the process may be the user's."""
-    benchmark = torch.backends.cudnn.benchmark
+def restoring_backends() -> Iterator[None]:
+    """Undo `prepare_backends` after a ``with`` block, because the process may be the user's."""
+    benchmark, triton = torch.backends.cudnn.benchmark, _native_triton()
+    was_enabled = triton is not None and triton.enabled
     try:
         yield
     finally:
         torch.backends.cudnn.benchmark = benchmark
+        if triton is not None and was_enabled and not triton.enabled:
+            triton.enabled = True
+
+
+def _native_triton() -> Any:
+    """Return the switch for operations that PyTorch gives to Triton without `torch.compile`, if it has one.
+
+    Triton needs a C compiler and Python's headers. PyTorch 2.14 uses it for outer products, as in the backward pass of
+    SigLIP's pooling head.
+    """
+    return getattr(getattr(torch.backends, "python_native", None), "triton", None)
 
 
 def require_working_cudnn(network: nn.Module) -> None:
@@ -93,5 +109,5 @@ def require_conv3d(version: int | None, *, torch_version: str) -> None:
         major, minor, patch = version // 10000, version // 100 % 100, version % 100
         raise InputError(
             f"3D convolutions on a GPU are slow or wrong with cuDNN {major}.{minor}.{patch} (torch {torch_version}); "
-            "install torch 2.11 or newer"
+            f"install torch 2.11 or newer for CUDA 13, or if that cannot run, torch 2.7: {OLDER_GPUS}"
         )

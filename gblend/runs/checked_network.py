@@ -15,7 +15,7 @@ from gblend.errors import InputError
 from gblend.methods import find_method
 from gblend.networks.backbones.audio_from_transformers import AudioFeatures
 from gblend.networks.backbones.encoder import PretrainedEncoder
-from gblend.networks.prepare import prepare_for_training, require_audio_rate
+from gblend.networks.prepare import prepare_for_training, require_audio_rate, restoring_backends
 from gblend.runs.flow_notes import planned_flow_notes
 from gblend.runs.memory_count import MEASURED_CLIPS, empty_inputs
 from gblend.runs.source_run import start_model
@@ -73,7 +73,8 @@ def check_network(
         copies = max(find_method(name).encoder_copies for name in methods)
         memory_bytes += (copies - 1) * int(memory_bytes - PROCESS_BYTES)
         memory_bytes += max(find_method(name).memory_bytes(loaded) for name in methods)
-    prepare_for_training(network, config, compute)
+    with restoring_backends():
+        prepare_for_training(network, config, compute)
     has_whisper = any(isinstance(part, AudioFeatures) and part.is_whisper for part in network.modules())
     return CheckedNetwork(
         memory_bytes=memory_bytes,

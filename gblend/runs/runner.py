@@ -23,7 +23,7 @@ from gblend.estimation.probes import SubmitProbes
 from gblend.methods import RunSpec, find_method, needed_runs
 from gblend.methods.own_settings import with_own_settings
 from gblend.networks import distributed
-from gblend.networks.prepare import restoring_cudnn
+from gblend.networks.prepare import restoring_backends
 from gblend.process.durations import Report
 from gblend.process.logs import redirect_log
 from gblend.process.phases import phase
@@ -123,7 +123,7 @@ class Runner:
         own = copy.copy(self)
         own.config = with_own_settings(spec.method, self.config)
         clips = len(self.data.train)
-        with redirect_log(self.say), restoring_cudnn(), using_gpu_memory(self.device, own.config, clips=clips):
+        with redirect_log(self.say), restoring_backends(), using_gpu_memory(self.device, own.config, clips=clips):
             return own._run(spec, directory, needed or {})
 
     def _run(self, spec: RunSpec, directory: str, needed: Mapping[str, str]) -> RunResult:

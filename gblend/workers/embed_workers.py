@@ -11,6 +11,7 @@ from gblend.embedding.embed_dataset import EmbedConfig, ShardEmbedder
 from gblend.embedding.finished_dataset import write_column
 from gblend.embedding.transcribe_dataset import ShardTranscriber
 from gblend.errors import GblendError, InputError
+from gblend.networks.gpu_support import usable_gpus
 from gblend.pipelines.ray_rows import (
     attempt_row,
     count_gpus,
@@ -81,6 +82,8 @@ class EmbedShard:
     def embedder(self) -> Embedder:
         """The encoder, whose weights must equal the driver's."""
         config: Any = self.config
+        if config.device == "cuda":
+            usable_gpus("device cuda")
         if config.device == "cuda" and isinstance(config, EmbedConfig):
             # The encoder is faster than one core can decode, so each core decodes clips of its own.
             node = this_node()

@@ -1,15 +1,13 @@
 """Find the GPUs of this machine or of a Ray cluster, whose resources tell their number, but not their memory."""
 
 import logging
-import socket
 from collections.abc import Iterator
 from contextlib import contextmanager
 from typing import Any
 
-import torch
-
 from gblend.config import ComputeConfig
 from gblend.errors import InputError
+from gblend.networks.gpu_support import OLDER_GPUS, usable_gpus
 from gblend.process.durations import LINE_EVERY_S
 from gblend.process.machine_limits import can_add_nodes, is_on_cluster
 from gblend.process.reservation import own_reservation
@@ -60,20 +58,14 @@ def find_gpus(compute: ComputeConfig) -> list[Gpu]:
     if not all(found):
         raise InputError(
             f"--gpus {compute.gpus}: PyTorch finds no GPU on {found.count([])} of the {len(found)} nodes on which Ray "
-            "counts some; check their NVIDIA driver, and that their PyTorch is a CUDA build"
+            f"counts some; check their NVIDIA driver ({OLDER_GPUS}), and that their PyTorch is a CUDA build"
         )
     return [gpu for of_node in found for gpu in of_node]
 
 
 def local_gpus() -> list[Gpu]:
     """Return the GPUs that this process sees. Before compute capability 8, bf16 is only emulated."""
-    try:
-        devices = [torch.cuda.get_device_properties(index) for index in range(torch.cuda.device_count())]
-    except (RuntimeError, torch.cuda.DeferredCudaCallError) as error:  # Counting them does not start CUDA.
-        raise InputError(
-            f"--gpus: CUDA does not start on {socket.gethostname()}: {' '.join(str(error).split())}"
-        ) from error
-    return [Gpu(memory_bytes=each.total_memory, has_bf16=each.major >= 8) for each in devices]
+    return [Gpu(memory_bytes=each.total_memory, has_bf16=each.major >= 8) for each in usable_gpus("--gpus")]
 
 
 def _is_local(compute: ComputeConfig) -> bool:

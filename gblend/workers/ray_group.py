@@ -14,7 +14,7 @@ import threading
 import time
 import traceback
 from collections.abc import Callable, Iterator, Sequence
-from contextlib import contextmanager, suppress
+from contextlib import contextmanager, nullcontext, suppress
 from dataclasses import replace
 from functools import partial
 from typing import Any, NoReturn, cast, get_args
@@ -26,7 +26,7 @@ from ray.exceptions import RayError
 from gblend.config import ComputeConfig
 from gblend.errors import InputError
 from gblend.networks import distributed
-from gblend.process.durations import Report
+from gblend.process.durations import LINE_EVERY_S, Report
 from gblend.process.node_check import Expectation, call_checked, send_later
 from gblend.process.termination import RunStoppedError
 from gblend.ray_internals import train as internals
@@ -46,6 +46,7 @@ from gblend.workers.worker_log import (
     Presence,
     TaskProgress,
     WorkerLog,
+    WorkerWarning,
     error_reason,
     start_on_this_node,
     task_error,
@@ -53,6 +54,11 @@ from gblend.workers.worker_log import (
 
 STOP_TIMEOUT_S = 30.0
 """Time that Ray Train has to end a group."""
+
+HANGING_ALL_REDUCE = (
+    f"warning: the workers have started, but their first all-reduce has not ended after {LINE_EVERY_S:g} s; see "
+    'docs/troubleshooting.md, "NCCL fails or hangs"'
+)
 
 
 class RayGroup:
@@ -206,9 +212,10 @@ def _work_on_tasks(settings: dict[str, Any]) -> None:
     relay, is_first, number = settings["relay"], ray.train.get_context().get_world_rank() == 0, 0
     set_up_process(compute)
     log.watch_for_stop()
-    distributed.barrier()
     if is_first:
         log.put(Presence(worker=settings["name"], is_here=True))
+    with _reporting_hang(log) if is_first else nullcontext():
+        distributed.barrier()
 
     def report(share: float, note: str) -> None:
         if is_first:
@@ -236,6 +243,18 @@ def _work_on_tasks(settings: dict[str, Any]) -> None:
         if is_first:
             ray.get(relay.finish.remote(sent, pickle.dumps(result)))
         distributed.barrier()  # No worker asks for the next task before this one is marked as finished.
+
+
+@contextmanager
+def _reporting_hang(log: WorkerLog) -> Iterator[None]:
+    """Warn the user if the first all-reduce, in a ``with`` block, takes long. PyTorch waits for half an hour."""
+    timer = threading.Timer(LINE_EVERY_S, log.put, [WorkerWarning(text=HANGING_ALL_REDUCE)])
+    timer.daemon = True
+    timer.start()
+    try:
+        yield
+    finally:
+        timer.cancel()
 
 
 class _SendController(internals.ControllerCallback):

@@ -37,6 +37,7 @@ from gblend.errors import GblendError
 from gblend.estimation.probes import SubmitProbes
 from gblend.methods.own_settings import with_own_settings
 from gblend.networks import distributed
+from gblend.networks.gpu_support import usable_gpus
 from gblend.process.durations import Report
 from gblend.runs.plan import Plan, PlannedRun
 from gblend.runs.progress import with_label
@@ -144,6 +145,8 @@ def set_up_process(compute: ComputeConfig) -> None:
     A step needs the same memory as the one before it. By default, the C library returns most of it to the system after
     each step, and getting it back takes 7 % of the time of a small model.
     """
+    if compute.gpus_per_worker:
+        usable_gpus("--gpus")  # The driver of a run that resumes on a cluster has not seen this node.
     threads = max(1, int(compute.cpus_per_worker))
     torch.set_num_threads(threads)
     cv2.setNumThreads(threads)

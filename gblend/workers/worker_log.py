@@ -131,6 +131,13 @@ class Presence:
 
 
 @dataclass(frozen=True, kw_only=True, slots=True)
+class WorkerWarning:
+    """A warning from outside a task, where the worker's log is not forwarded."""
+
+    text: str
+
+
+@dataclass(frozen=True, kw_only=True, slots=True)
 class TaskProgress:
     """How far a task is."""
 
@@ -168,7 +175,7 @@ class WorkerLog:
 
         threading.Thread(target=watch, daemon=True).start()
 
-    def put(self, message: str | Output | Presence | TaskProgress) -> None:
+    def put(self, message: str | Output | Presence | TaskProgress | WorkerWarning) -> None:
         """Send a message. If the driver cannot be reached, write it to this worker's log."""
         try:
             self.queue.put(message)
@@ -231,6 +238,8 @@ class Listener:
             self.reports.get(message.task, lambda *_: None)(message.share, message.note)
         elif isinstance(message, Output):
             message.show()
+        elif isinstance(message, WorkerWarning):
+            logger.warning(message.text)
         else:
             logger.info(str(message))
 

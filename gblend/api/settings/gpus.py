@@ -8,8 +8,6 @@ from collections.abc import Sequence
 from dataclasses import replace
 from typing import Any
 
-import torch
-
 from gblend.config import ComputeConfig, TrainConfig
 from gblend.config.compute_config import GPU_RESOURCES, GPU_SETTINGS
 from gblend.config.settings import Settings, to_flags
@@ -19,6 +17,7 @@ from gblend.errors import InputError
 from gblend.methods import find_method
 from gblend.methods.own_settings import split_settings
 from gblend.networks.batch_norm import can_sync_batch_norm
+from gblend.networks.gpu_support import require_gpu_here, usable_gpus
 from gblend.process.machine_limits import can_add_nodes, is_on_cluster
 from gblend.runs.memory_count import count_memory, empty_inputs
 from gblend.runs.source_run import start_model
@@ -84,6 +83,8 @@ def require_gpu_type(accelerator_type: str | None, *, device: str, looks_at_node
 
 def with_gpu_resources(compute: ComputeConfig, config: TrainConfig | None = None) -> ComputeConfig:
     """Return resources in which nothing is left to choose, and log them as flags, with the settings of a training."""
+    if compute.gpus_per_worker and not is_on_cluster():
+        usable_gpus("--gpus")
     if not compute.gpus:
         return compute
     chosen = choose_resources(compute, gpu_nodes(compute)) if compute.gpus_per_worker else compute
@@ -96,5 +97,5 @@ def with_gpu_resources(compute: ComputeConfig, config: TrainConfig | None = None
 def require_device(device: str, *, may_be_remote: bool) -> None:
     """Refuse a GPU that this machine lacks, unless a cluster may do the work."""
     require_one_of("device", device, ("cpu", "cuda"))
-    if device == "cuda" and not (torch.cuda.is_available() or (may_be_remote and is_on_cluster())):
-        raise InputError("device cuda: there is no such GPU here; leave --device out")
+    if device == "cuda" and not (may_be_remote and is_on_cluster()):
+        require_gpu_here()

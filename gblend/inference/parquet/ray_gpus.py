@@ -37,6 +37,7 @@ from gblend.inference.inputs.sources import Source
 from gblend.inference.loaded_model import LoadedModel
 from gblend.inference.parquet.decoding_tasks import plan_tasks
 from gblend.inference.parquet.part_counts import rows_to_count
+from gblend.networks.gpu_support import usable_gpus
 from gblend.pipelines.decoding.clip_types import ClipFailure, DecodeJob
 from gblend.pipelines.decoding.subprocess_client import shared_decoder
 from gblend.pipelines.node_expectations import expect_job, expect_media_store
@@ -226,6 +227,7 @@ class PredictClips:
     """Predicts decoded clips in an actor with a GPU. Several threads call it at a time."""
 
     def __init__(self, trained: TrainedNetwork, job: DecodeJob, views: Views, attempts: Any, most_loaders: int) -> None:
+        usable_gpus("device cuda")
         node = this_node()
         gpus = math.ceil(node["GPU"])
         loaders = max(1, min(most_loaders, int(node.get("CPU", 0.0) // gpus)))
