@@ -16,7 +16,7 @@ from gblend.search.verdict import compare_rows, verdict
 from gblend.search.winner import select
 from gblend.storage.documents import to_json, write_json
 from tests.support.predicting_runs import write_clips, write_predictions
-from tests.support.synthetic import result, score
+from tests.support.synthetic import estimate, result, score, write_lines
 
 PAPER = "online (10, 5)"
 LOW, HIGH, UNSTABLE = (0.60, 0.66, 0.63, 0.58, 0.68), (0.72, 0.77, 0.76, 0.70, 0.80), (0.1, 0.9, 0.2, 0.8, 0.5)
@@ -65,6 +65,14 @@ def test_the_verdict_is_about_no_search_first(tmp_path, found, unsearched, start
 def test_a_winner_below_no_search_comes_with_the_flag_to_train_instead(tmp_path, found, unsearched, is_advised):
     headline = final(tmp_path, {"found": found, "unsearched": unsearched}).headline
     assert headline.endswith("give --method online instead of --schedule.") == is_advised
+
+
+def test_the_verdict_counts_the_runs_whose_weights_are_mostly_chance(tmp_path):
+    steady = estimate(["rgb", "fused"], [0.1, 0.1], [0.5, 0.5], [0.5, 0.5])
+    for seed in range(5):
+        write_lines(f"{tmp_path}/found/{seed}/weights.jsonl", [replace(steady, weights_moved=0.1 * seed)])
+    (fact,) = [fact for fact in final(tmp_path, {}).facts if "mostly chance" in fact]
+    assert fact.startswith("In 2 of 5 runs with estimates (found), ")
 
 
 def test_an_unstable_third_row_hides_no_difference(tmp_path):
