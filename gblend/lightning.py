@@ -184,6 +184,15 @@ class _DeferredWeights(Mapping[str, float]):
     def __len__(self) -> int:
         return len(self._find())
 
+    def __or__(self, other: Mapping[str, float]) -> dict[str, float]:
+        return {**self, **other}
+
+    def __ror__(self, other: Mapping[str, float]) -> dict[str, float]:
+        return {**other, **self}
+
+    def copy(self) -> dict[str, float]:
+        return dict(self)
+
 
 def _set_weights(module: LightningModule, weights: Any) -> None:
     module.loss_weights = weights

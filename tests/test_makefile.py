@@ -1,6 +1,7 @@
 """The Makefile chooses a supported Python, and is not misled by the environment or by a copy without links."""
 
 import os
+import shlex
 import shutil
 import subprocess
 import sys
@@ -13,7 +14,9 @@ from tests.support.paths import ROOT
 
 (_, OLDEST), (_, NEWEST) = PYTHON
 
-OTHER_PYTHON = """#!{executable} -S
+OTHER_PYTHON = """#!/bin/sh
+'''exec' {executable} -S "$0" "$@"
+' '''
 import sys
 sys.version_info = (3, {minor}, 0)
 exec(sys.argv[2]) if sys.argv[1] == "-c" else sys.exit("3.{minor} makes the environment")
@@ -23,7 +26,7 @@ exec(sys.argv[2]) if sys.argv[1] == "-c" else sys.exit("3.{minor} makes the envi
 def make(folder, pythons, *arguments):
     """Run make with a PATH whose Pythons claim some minor versions. Return its lines on standard error."""
     for name, minor in pythons.items():
-        (folder / name).write_text(OTHER_PYTHON.format(executable=sys.executable, minor=minor))
+        (folder / name).write_text(OTHER_PYTHON.format(executable=shlex.quote(sys.executable), minor=minor))
         (folder / name).chmod(0o755)
     for tool in ("make", "sh", "touch", "echo"):
         (folder / tool).symlink_to(shutil.which(tool))

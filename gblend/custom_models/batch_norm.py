@@ -1,4 +1,4 @@
-"""Statistics for BatchNorm layers that have never seen a batch.
+"""Running statistics for layers of BatchNorm or InstanceNorm that have never seen a batch.
 
 With the initial mean 0 and variance 1, a new model's loss in eval mode can be far above guessing, and G would count
 its fall. `torch.optim.swa_utils.update_bn` does not serve here, because batches for measuring may be sorted by class
@@ -14,7 +14,7 @@ from typing import Any, cast
 import torch
 import torch.nn.functional as F
 from torch import Tensor, nn
-from torch.nn.modules.batchnorm import _BatchNorm
+from torch.nn.modules.batchnorm import _NormBase
 from torch.nn.parallel import DistributedDataParallel
 from torch.overrides import TorchFunctionMode
 
@@ -27,18 +27,18 @@ MAX_PASSES = 8
 """A new ResNet-50 needs two passes over mixed batches, and about four if each batch has one of very unlike classes."""
 
 
-def initial_norms(network: nn.Module) -> dict[str, _BatchNorm]:
+def initial_norms(network: nn.Module) -> dict[str, _NormBase]:
     """Return the layers with initial statistics by name. Older pre-trained weights have no ``num_batches_tracked``."""
     return {
         name: layer
         for name, layer in network.named_modules()
-        if isinstance(layer, _BatchNorm) and layer.running_mean is not None and layer.running_var is not None
+        if isinstance(layer, _NormBase) and layer.running_mean is not None and layer.running_var is not None
         if not layer.running_mean.any() and (layer.running_var == 1).all()
     }
 
 
 def set_statistics(
-    norms: Mapping[str, _BatchNorm], run_batches: Callable[[], object], ddp: DistributedDataParallel | None
+    norms: Mapping[str, _NormBase], run_batches: Callable[[], object], ddp: DistributedDataParallel | None
 ) -> set[str]:
     """Give layers the statistics of their inputs in ``run_batches``, on all ranks. Return those that had inputs."""
     accumulating = _Accumulating(norms)
@@ -63,7 +63,7 @@ def set_statistics(
 class _Accumulating(TorchFunctionMode):
     """Sums up what `F.batch_norm` gets. A hook would get another tensor from a subclass that transposes its input."""
 
-    def __init__(self, norms: Mapping[str, _BatchNorm]) -> None:
+    def __init__(self, norms: Mapping[str, _NormBase]) -> None:
         super().__init__()
         self.names = {id(layer.running_mean): name for name, layer in norms.items()}
         self.sums: dict[str, Tensor] = {}
@@ -72,6 +72,9 @@ class _Accumulating(TorchFunctionMode):
     def __torch_function__(
         self, func: Any, types: Any, args: Sequence[Any] = (), kwargs: Mapping[str, Any] | None = None
     ) -> Any:
+        if func is F.instance_norm and kwargs and id(kwargs["running_mean"]) in self.names:  # The same in eval mode.
+            args = (args[0], *(kwargs[name] for name in ("running_mean", "running_var", "weight", "bias")))
+            func, kwargs = F.batch_norm, {"eps": kwargs["eps"]}
         if func is F.batch_norm and (name := self.names.get(id(args[1]))) is not None and args[0].numel():
             inputs, initial = args[:2]
             precise = inputs.to(torch.promote_types(inputs.dtype, torch.float32))

@@ -7,7 +7,7 @@
 
 Log-mel frame i belongs to the hop that starts at ``i * hop_s``. If a clip is shorter than its window, the last frame is
 repeated, flow is zero, and the log-mel continues with the value that its recipe stores for silence. An audio track that
-starts late or ends early is also stored as silence there.
+starts late or ends early is also stored as silence there; `audio_mask` tells such padding from audio.
 """
 
 import math
@@ -15,7 +15,7 @@ from collections.abc import Sequence
 from typing import Literal
 
 import numpy as np
-from jaxtyping import Float, Int
+from jaxtyping import Bool, Float, Int
 
 Alignment = Literal["stretch", "exact"]
 
@@ -113,3 +113,28 @@ def _rows(
     rows = logmel.take(indices, axis=0, mode="clip").astype(np.float32)
     rows[(indices < 0) | (indices >= stored)] = silence
     return rows
+
+
+def audio_mask(
+    positions: Float[np.ndarray, " frames"],
+    *,
+    hop_s: float,
+    first_centre_s: float,
+    audio_start_s: float,
+    audio_end_s: float,
+) -> Bool[np.ndarray, " frames"]:
+    """Mark the log-mel frames with audio: those whose analysis window is centred on the audio track, not on padding.
+
+    Args:
+        positions: Positions from `mel_positions`.
+        hop_s: Hop of the stored log-mel.
+        first_centre_s: Centre of the analysis window of stored frame 0.
+        audio_start_s: Start of the audio track in the clip.
+        audio_end_s: End of the audio track in the clip (exclusive).
+
+    >>> audio_mask(np.arange(5.0), hop_s=0.01, first_centre_s=0.0, audio_start_s=0.01, audio_end_s=0.03).tolist()
+    [False, True, True, False, False]
+    """
+    centres_s = positions * hop_s + first_centre_s
+    rounding_s = 1e-9
+    return (centres_s >= audio_start_s - rounding_s) & (centres_s < audio_end_s - rounding_s)

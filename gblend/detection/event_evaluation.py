@@ -87,7 +87,7 @@ def evaluate_events(
     if not (annotations and media.url):
         raise InputError("--events needs --annotations, such as clips.events.csv beside the manifest, and --videos")
     require(0 < stride_s < float("inf"), "stride_s", "a positive number of seconds", stride_s)
-    if device == "cuda" and not (is_on_cluster() or usable_gpus("gpus_per_worker")):
+    if device == "cuda" and not (is_on_cluster() or usable_gpus("gpus_per_worker", used=1)):
         raise InputError("gpus_per_worker: there is no GPU here that CUDA can use; leave it out")
     flags: Any = {"threshold": threshold, "smooth": smooth, "shortest_s": min_duration_s}
     listing = list_videos(media)

@@ -26,20 +26,17 @@ def has_kernels(capability: tuple[int, int], architectures: Sequence[str]) -> bo
     >>> has_kernels((9, 0), ["sm_80", "compute_80"]), has_kernels((7, 0), ["gfx942"])
     (True, True)
     """
-    device = _renamed(10 * capability[0] + capability[1])
+    number = 10 * capability[0] + capability[1]
+    device = RENAMED.get(number, number)
     matches = (re.match(r"(sm|compute)_(\d+)", name) for name in architectures)
-    builds = [(match[1], _renamed(int(match[2]))) for match in matches if match]
+    builds = [(match[1], RENAMED.get(int(match[2]), int(match[2]))) for match in matches if match]
     return not builds or any(
         built <= device and (kind == "compute" or built // 10 == device // 10) for kind, built in builds
     )
 
 
-def _renamed(capability: int) -> int:
-    return RENAMED.get(capability, capability)
-
-
-def usable_gpus(setting: str) -> list[Any]:
-    """Return the properties of all GPUs. Raise `InputError`, about a ``setting``, unless PyTorch can use each one."""
+def usable_gpus(setting: str, *, used: int | None = None) -> list[Any]:
+    """Return the properties of all GPUs. Raise `InputError` unless PyTorch can use the first ``used`` ones, or all."""
     host = socket.gethostname()
     try:
         devices = [torch.cuda.get_device_properties(index) for index in range(torch.cuda.device_count())]
@@ -48,7 +45,7 @@ def usable_gpus(setting: str) -> list[Any]:
         raise InputError(
             f"{setting}: CUDA does not start on {host}: {reason}. With an NVIDIA driver below 580, {OLDER_GPUS}"
         ) from error
-    for each in devices:
+    for each in devices[:used]:
         if not has_kernels((each.major, each.minor), torch.cuda.get_arch_list()):
             raise InputError(
                 f"{setting}: torch {torch.__version__} has no kernels for the {each.name} of {host}, with compute "
@@ -60,6 +57,6 @@ def usable_gpus(setting: str) -> list[Any]:
 
 def require_gpu_here() -> None:
     """Raise `InputError` unless the device ``cuda`` works in this process."""
-    usable_gpus("device cuda")
+    usable_gpus("device cuda", used=1)
     if not torch.cuda.is_available():
         raise InputError("device cuda: there is no such GPU here; leave --device out")

@@ -38,6 +38,7 @@ def find_gpus(compute: ComputeConfig) -> list[Gpu]:
     """Return the GPUs of all nodes."""
     with _nodes(compute) as nodes:
         if _is_local(compute):
+            usable_gpus("--gpus", used=compute.world_size)
             return local_gpus()
         import ray  # Only here, because it takes a second.
         from ray.util.scheduling_strategies import NodeAffinitySchedulingStrategy
@@ -65,7 +66,8 @@ def find_gpus(compute: ComputeConfig) -> list[Gpu]:
 
 def local_gpus() -> list[Gpu]:
     """Return the GPUs that this process sees. Before compute capability 8, bf16 is only emulated."""
-    return [Gpu(memory_bytes=each.total_memory, has_bf16=each.major >= 8) for each in usable_gpus("--gpus")]
+    devices = usable_gpus("--gpus", used=1)  # A further one may only drive a display. Workers check their own.
+    return [Gpu(memory_bytes=each.total_memory, has_bf16=each.major >= 8) for each in devices]
 
 
 def _is_local(compute: ComputeConfig) -> bool:

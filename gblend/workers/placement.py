@@ -215,10 +215,12 @@ def count_workers_at_limit(types: NodeTypes, worker: Resources) -> int:
 
 
 def without_clips(nodes: Iterable[Resources], compute: ComputeConfig, plans: Sequence[Plan]) -> list[Resources]:
-    """Return the nodes with their memory reduced by the cached clips of these runs, on nodes where all clips fit."""
-    needed = max(plan.clips_bytes for plan in plans)
+    """Return the nodes with their memory reduced by the cached clips, where a worker and all clips fit."""
+    needed, worker = max(plan.clips_bytes for plan in plans), resources_of(compute)
     return [
-        {**node, "memory": node.get("memory", 0.0) - (needed if needed <= _limit_for_clips(node, compute) else 0)}
+        {**node, "memory": node.get("memory", 0.0) - needed}
+        if count_fitting_workers([node], worker) and needed <= _limit_for_clips(node, compute)
+        else node
         for node in nodes
     ]
 

@@ -113,6 +113,16 @@ def test_a_compiled_step_has_weights_in_the_sanity_check():
     assert module.validated[0] == EQUAL
 
 
+def test_the_weights_of_the_sanity_check_can_be_copied_and_merged_as_a_dict():
+    class Merging(Module):
+        def on_validation_start(self):
+            if self.trainer.sanity_checking:
+                weights = self.loss_weights
+                self.merged = [weights.copy(), {"fused": 1.0} | weights, weights | {"x": 1.0}]
+
+    assert fit(kind=Merging, max_steps=1)[0].merged == [EQUAL, EQUAL, EQUAL | {"x": 1.0}]
+
+
 def test_the_sanity_check_keeps_weights_that_the_module_has():
     module, _ = fit(kind=lambda model: Module(model, {"fused": 1.0}))
     assert module.validated[0] == {"fused": 1.0}

@@ -62,6 +62,7 @@ def test_every_step_has_a_number(logged):
 
 def test_it_ends_with_what_to_run_next_and_then_the_report(logged):
     methods, inspect, own, browser, report = logged[-5:]
+    methods, inspect = (" ".join(shlex.split(line)) for line in (methods, inspect))
     assert methods.endswith("gblend compare demo --data demo-out/data --out demo-out/comparison --seeds 0 1")
     assert inspect.endswith("gblend inspect demo-out/data --contact-sheet demo-out/sheet.png")
     assert own.endswith('README.md, "Your own videos"')
@@ -70,7 +71,7 @@ def test_it_ends_with_what_to_run_next_and_then_the_report(logged):
 
 
 def test_where_gblend_is_not_on_the_path_it_is_named_by_its_place(logged, tmp_path):
-    command = logged[-4].removeprefix("look at the clips:").split()[0]
+    command = shlex.split(logged[-4].removeprefix("look at the clips:"))[0]
     assert (tmp_path / command).exists()
 
 

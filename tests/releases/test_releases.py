@@ -39,7 +39,11 @@ FORMATS = {
 OLDEST, *BETWEEN, NEWEST = FORMATS
 CHANGED_DEFAULTS = json.loads((ROOT / "tests/changed_defaults.json").read_text())
 
-NOT_IN_THE_MANUAL = ("gblend.EncodersConfig.places", "gblend.FeatureSpec.without_places", "gblend.LogmelSpec.numbers")
+NOT_IN_THE_MANUAL = (
+    "gblend.EncodersConfig.places",
+    "gblend.schemas.FeatureSpec.without_places",
+    "gblend.schemas.LogmelSpec.numbers",
+)
 """Members that the archive of 0.14.0 lists, although its built reference omits them."""
 
 flags_today = functools.cache(interface.flags)

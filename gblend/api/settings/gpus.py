@@ -84,7 +84,7 @@ def require_gpu_type(accelerator_type: str | None, *, device: str, looks_at_node
 def with_gpu_resources(compute: ComputeConfig, config: TrainConfig | None = None) -> ComputeConfig:
     """Return resources in which nothing is left to choose, and log them as flags, with the settings of a training."""
     if compute.gpus_per_worker and not is_on_cluster():
-        usable_gpus("--gpus")
+        usable_gpus("--gpus", used=compute.world_size)
     if not compute.gpus:
         return compute
     chosen = choose_resources(compute, gpu_nodes(compute)) if compute.gpus_per_worker else compute

@@ -22,6 +22,15 @@ class ChannelsLast(nn.BatchNorm1d):
         return super().forward(input[:, None].transpose(1, 2)).squeeze(2)
 
 
+class TrackingInstanceNorm(nn.InstanceNorm1d):
+    def __init__(self, channels):
+        super().__init__(channels, affine=True, track_running_stats=True)
+
+    def forward(self, input):
+        """In training, its instance is the batch, so that it computes what BatchNorm does."""
+        return super().forward(input.T[None])[0].T
+
+
 def with_statistics():
     model = new_model()
     with torch.no_grad():
@@ -34,6 +43,7 @@ MODELS = {
     "plain": new_model,
     "in eval mode": lambda: new_model().eval(),
     "subclass": partial(Plain, norm=ChannelsLast),
+    "InstanceNorm": partial(Plain, norm=TrackingInstanceNorm),
     "synchronized": partial(Plain, norm=nn.SyncBatchNorm),
     "DataParallel": lambda: nn.DataParallel(new_model()),
 }

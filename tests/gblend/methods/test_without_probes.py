@@ -20,6 +20,8 @@ BOTH = {"blend.first_epochs": 1, "blend.next_epochs": 1, "blend.track_since": "s
 def test_g_is_taken_since_the_start(tmp_path):
     train_run(tmp_path, "tracked", config=tiny_config(epochs=4).with_settings(BOTH))
     losses = [record.heldout["rgb"].loss_nats for record in history_of(tmp_path)]
+    assert losses[0] > 1.1 * np.log(3), "this untrained head starts from guessing"
+    losses[0] = np.log(3)
     gains = [record.generalization[record.heads.index("rgb")] for record in estimates_of(tmp_path)]
     assert gains == pytest.approx([losses[0] - loss for loss in losses[1:4]])
 

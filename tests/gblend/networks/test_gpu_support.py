@@ -66,6 +66,16 @@ def test_compatible_kernels_and_ptx_count(capability, install):
     assert len(find_gpus(ONE_GPU)) == 1
 
 
+def test_an_old_second_gpu_is_refused_only_by_a_run_that_needs_it(install, monkeypatch):
+    install(lambda index: [gpu(8, 9), gpu(6, 1)][index](index))
+    monkeypatch.setattr(torch.cuda, "device_count", lambda: 2)
+    monkeypatch.setattr(torch.cuda, "is_available", lambda: True)
+    for use in ("new work", "stored settings", "predict"):
+        USES[use]()
+    with pytest.raises(InputError, match=r"compute capability 6\.1"):
+        find_gpus(ComputeConfig(gpus=2, gpus_per_worker=1.0))
+
+
 def test_the_commands_of_that_section_pin_the_pytorch_that_the_refusal_of_cudnn_names(tmp_path):
     with pytest.raises(InputError, match=rf"torch 2\.7: .*{SECTION}"):
         require_conv3d(91002, torch_version="2.14.1+cu126")

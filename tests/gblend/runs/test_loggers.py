@@ -58,7 +58,7 @@ def test_tensorboard_has_every_point_of_a_resumed_run_once(tmp_path):
     def train_run() -> None:
         runner = Runner(
             data=tiny_data(),
-            config=tiny_config(),
+            config=tiny_config().with_settings({"blend.fused_floor": 0.2}),  # A head of weight 0 has no curve of steps.
             data_path="memory",
             compute=ComputeConfig(log=("tensorboard",), log_every=2),
         )
@@ -73,7 +73,7 @@ def test_tensorboard_has_every_point_of_a_resumed_run_once(tmp_path):
             expected.setdefault(name, {})[record.epoch] = pytest.approx(value, rel=1e-6)
     result = read_run(str(tmp_path)).result
     expected |= {name: {3: pytest.approx(value, rel=1e-6)} for name, value in curve_points(result).items()}
-    assert expected["final/test/accuracy"] == {3: result.scores["test"]["fused"].value}
+    assert expected["final/test/accuracy"] == {3: result.primary_score("test").value}
     assert expected["final/val/rgb/loss_nats"] == {3: result.scores["val"]["rgb"].loss_nats}
     for record in read_steps(str(tmp_path)):
         for name, value in curve_points(record).items():

@@ -117,7 +117,7 @@ def test_the_log_has_the_loss_weights_that_each_super_epoch_was_trained_with(tmp
     lines, _ = lines_of(tmp_path, monkeypatch)
     history = read_lines(str(tmp_path / "history.jsonl"))
     text = "online seed 0: loss weights of {}: rgb {rgb:.2f}, logmel {logmel:.2f}, fused {fused:.2f}"
-    assert [line for _, line in lines if "loss weights" in line] == [
+    assert [line for _, line in lines if "loss weights of" in line] == [
         text.format("epochs 1 to 2", **history[1]["weights"]),
         text.format("epoch 3", **history[3]["weights"]),
     ]

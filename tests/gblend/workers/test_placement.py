@@ -97,6 +97,13 @@ def test_the_processes_of_ray_train_count_for_each_run(compute, memory_gb, runs)
     assert runs_at_once([node], ComputeConfig(**compute), [plan])[0] == runs
 
 
+def test_a_head_node_without_workers_keeps_no_clips():
+    planned = tuple(PlannedRun(spec=RunSpec(method="equal", seed=seed), directory="") for seed in range(20))
+    plan = Plan(data="", config=TrainConfig(name="test"), runs=planned, memory_bytes=0, clips_bytes=6 * 10**9)
+    nodes = [{"CPU": 0.0, "memory": 5.6e9, HEAD_NODE: 1.0}, {"CPU": 8.0, "memory": 90e9}]
+    assert runs_at_once(nodes, ComputeConfig(workers=2, memory_gib=32.0), [plan])[0] == 4
+
+
 EIGHT_GPUS = {"workers": 8, "gpus_per_worker": 1.0}
 
 
