@@ -102,7 +102,7 @@ def compare_models(out: str, selection: Selection) -> FinalResult | None:
         files[run.directory, scores.split] = path
         notes += [note for note in scores.notes if note not in stack_notes([run.result])]
     notes += stack_notes(run.result for run in runs)  # One for both, whose stacks may differ.
-    notes += noisy_weight_notes(runs)
+    notes += noisy_weight_notes([read_trial_run(trial, row=f"trial {trial.number}") for trial in trials.values()])
     stored = StoredPredictions(runs, evaluations=files)
     with stored.reading() as read:
         results = [run.result for run in runs]

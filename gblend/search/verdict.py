@@ -71,8 +71,8 @@ def compare_rows(directories: Mapping[str, Sequence[str]]) -> FinalResult | None
         for row, of_row in runs.items()
         if (count := sum(map(has_diverged, of_row)))
     ]
-    distinct = {run.directory: run for run in reversed(finished)}  # Rows may share their runs.
-    noisy = noisy_weight_notes([*distinct.values()])
+    labelled = (replace(run, result=replace(run.result, method=labels[run.result.method])) for run in finished[::-1])
+    noisy = noisy_weight_notes([*{run.directory: run for run in labelled}.values()])  # Rows may share their runs.
     of_clips = [*stored.notes(tables[0].split), *class_coverage_notes(finished)]
     others = {row: name for row, name in BASELINES.items() if directories.get(row) != directories[WINNER]}
     return FinalResult(

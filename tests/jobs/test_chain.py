@@ -19,6 +19,7 @@ from gblend.runs.finished_runs import read_runs
 from gblend.schemas.features import FlowSpec, RgbSpec
 from tests.support.interrupted_runs import assert_same_files
 from tests.support.media import gray_level, steady, tone, write_media
+from tests.support.trained_runs import start_on_v
 
 pytestmark = [pytest.mark.report, pytest.mark.slow]
 
@@ -112,7 +113,7 @@ def test_offline_took_its_start_and_end_losses_from_the_baselines(comparison):
     (estimate,) = runs["offline"].estimates
     for at, (method, head) in enumerate([("uni:rgb", "rgb"), ("uni:logmel", "logmel"), ("naive", "fused")]):
         history = runs[method].history
-        assert estimate.start_valid[at] == history[0].heldout[head].loss_nats
+        assert estimate.start_valid[at] == pytest.approx(start_on_v(history[0], head))
         assert estimate.end_valid[at] == history[-1].heldout[head].loss_nats
         assert estimate.end_train[at] == history[-1].train[head].loss_nats
 

@@ -1,6 +1,7 @@
 """Train tiny runs in this process, and read what they wrote."""
 
 import hashlib
+import math
 import shutil
 import tempfile
 from pathlib import Path
@@ -74,3 +75,9 @@ def history_of(directory: Path):
 
 def estimates_of(directory: Path):
     return [estimate_record(line) for line in read_lines(str(directory / "weights.jsonl"))]
+
+
+def start_on_v(record, head):
+    """Return the loss on V from which a probe starts: ln 3 for an untrained head that is far worse than guessing."""
+    is_far_worse = min(record.heldout[head].loss_nats, record.train[head].loss_nats) > 1.1 * math.log(3)
+    return math.log(3) if record.epoch == 0 and is_far_worse else record.heldout[head].loss_nats

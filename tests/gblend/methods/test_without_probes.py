@@ -11,7 +11,14 @@ from gblend.networks.make_model import make_model
 from gblend.schedule import encoder_rate_factors
 from tests.support.interrupted_runs import assert_same_run, stop_repeatedly
 from tests.support.tiny import tiny_config, tiny_data
-from tests.support.trained_runs import assert_same_parameters, estimates_of, history_of, parameters, train_run
+from tests.support.trained_runs import (
+    assert_same_parameters,
+    estimates_of,
+    history_of,
+    parameters,
+    start_on_v,
+    train_run,
+)
 
 WEIGHTED = {"blend.encoder_rates": "weighted"}
 BOTH = {"blend.first_epochs": 1, "blend.next_epochs": 1, "blend.track_since": "start", **WEIGHTED}
@@ -20,8 +27,7 @@ BOTH = {"blend.first_epochs": 1, "blend.next_epochs": 1, "blend.track_since": "s
 def test_g_is_taken_since_the_start(tmp_path):
     train_run(tmp_path, "tracked", config=tiny_config(epochs=4).with_settings(BOTH))
     losses = [record.heldout["rgb"].loss_nats for record in history_of(tmp_path)]
-    assert losses[0] > 1.1 * np.log(3), "this untrained head starts from guessing"
-    losses[0] = np.log(3)
+    losses[0] = start_on_v(history_of(tmp_path)[0], "rgb")
     gains = [record.generalization[record.heads.index("rgb")] for record in estimates_of(tmp_path)]
     assert gains == pytest.approx([losses[0] - loss for loss in losses[1:4]])
 

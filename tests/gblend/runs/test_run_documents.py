@@ -44,7 +44,8 @@ def test_weights_can_be_computed_again_from_the_estimate_record(tmp_path):
 def test_history_has_every_head_after_every_epoch(tmp_path):
     train_run(tmp_path / "equal", "equal")
     lines = read_lines(str(tmp_path / "equal" / "history.jsonl"))
-    assert {*lines[0]} == {"epoch", "train", "heldout", "weights", "learning_rate"}, "as release 0.1.0 has written it"
+    assert {*lines[1]} == {"epoch", "train", "heldout", "weights", "learning_rate"}, "as release 0.1.0 has written it"
+    assert {*lines[0]} == {*lines[1], "guessing"}
     history = [epoch_record(line) for line in lines]
     assert [record.epoch for record in history] == [0, 1, 2, 3]
     for record in history:

@@ -28,6 +28,7 @@ from tests.support.trained_runs import (
     estimates_of,
     history_of,
     parameters,
+    start_on_v,
     train_offline,
     train_run,
     train_single_modalities,
@@ -158,7 +159,7 @@ def test_tracked_run_measures_g_and_o_over_its_last_super_epoch(tmp_path):
     for record, start, end in zip(estimates_of(tmp_path / "tracked"), (0, 2), (2, 3), strict=True):
         assert (record.epoch, record.probe_epochs) == (end, end - start)
         for at, head in enumerate(record.heads):
-            assert record.start_valid[at] == pytest.approx(history[start].heldout[head].loss_nats)
+            assert record.start_valid[at] == pytest.approx(start_on_v(history[start], head))
             assert record.end_valid[at] == pytest.approx(history[end].heldout[head].loss_nats)
             assert record.end_train[at] == pytest.approx(history[end].train[head].loss_nats)
     assert result.branch_epochs == 4  # It trains nothing but itself.
