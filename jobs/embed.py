@@ -8,11 +8,9 @@ import sys
 from typing import Literal
 
 import gblend
-from gblend.data.embedding_options import Precision
+from gblend.data.embedding_options import Device, Precision
 from gblend.jobs.cli import main, prints_log, refuse_unused
 from gblend.jobs.terminal import Result
-
-Device = Literal["auto", "cpu", "cuda"]
 
 
 @prints_log

@@ -8,8 +8,8 @@ import sys
 from typing import Literal
 
 import gblend
+from gblend.data.embedding_options import Device
 from gblend.jobs.cli import main, prints_log
-from gblend.jobs.embed import Device
 from gblend.jobs.terminal import Result
 
 

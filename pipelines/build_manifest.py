@@ -11,7 +11,6 @@ import numpy as np
 import pyarrow as pa
 
 from gblend.errors import InputError
-from gblend.pipelines.annotations import Annotations, BadRow, BadRows
 from gblend.pipelines.annotations.audio_files import pair_audio
 from gblend.pipelines.annotations.class_names import class_notes
 from gblend.pipelines.annotations.columns import fill_missing, make_clip_ids, release_memory, to_array, to_mask
@@ -31,8 +30,8 @@ from gblend.pipelines.annotations.lengths import SourceLengths, file_lengths_s, 
 from gblend.pipelines.annotations.match_files import match_files, similar_files, stems
 from gblend.pipelines.annotations.notes import LeftOutNote, WarningNote
 from gblend.pipelines.annotations.source_names import copy_note, leak_notes
-from gblend.pipelines.annotations.table import FIELDS, OWN_PREFIX, check_bad_rows
-from gblend.pipelines.annotations.text_files import counted
+from gblend.pipelines.annotations.table import FIELDS, OWN_PREFIX, Annotations, BadRows, check_bad_rows
+from gblend.pipelines.annotations.text_files import BadRow, counted
 from gblend.pipelines.manifest import repeated_rows
 from gblend.pipelines.manifest_report import ManifestReport
 from gblend.pipelines.media.names import IMAGE_EXTENSIONS, is_table

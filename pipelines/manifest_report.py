@@ -3,8 +3,8 @@
 import json
 from dataclasses import asdict, dataclass, replace
 
-from gblend.pipelines.annotations import BadRow
 from gblend.pipelines.annotations.notes import WarningNote
+from gblend.pipelines.annotations.text_files import BadRow
 from gblend.storage.files import write_bytes
 
 MAX_NAMES = 20

@@ -33,7 +33,7 @@ from benchmarks.shared.job import (
 from benchmarks.shared.media import write_clips
 from benchmarks.shared.nodes import Nodes
 from benchmarks.shared.processes import Process, adopted_orphans, descendants, orphans
-from gblend.storage.scratch import is_abandoned, make_scratch
+from gblend.storage.scratch import _is_unowned, _lock_abandoned, make_scratch
 from gblend.workers.session import SCRATCH_PREFIX
 
 Kind = Literal["worker", "driver", "node", "decoder"]
@@ -111,6 +111,14 @@ class Outcome:
     def good(self) -> bool:
         """Whether the run passes all checks."""
         return self.identical and self.untouched and not self.leftovers
+
+
+def is_abandoned(path: str) -> bool:
+    """Whether the processes that used a scratch directory have ended."""
+    lock = _lock_abandoned(path)
+    if lock is not None:
+        os.close(lock)
+    return lock is not None or _is_unowned(path)
 
 
 def make_reference(folder: Path, *, clips: int, seconds: float = 1.0, features: Sequence[str] = FEATURES) -> Reference:

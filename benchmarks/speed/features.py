@@ -41,7 +41,7 @@ from gblend.data.stored_clip_dataset import WindowDataset
 from gblend.methods import RunSpec
 from gblend.networks.make_model import make_model
 from gblend.networks.model import BlendModel
-from gblend.pipelines.annotations import from_csv
+from gblend.pipelines.annotations.user_table import from_csv
 from gblend.pipelines.build_manifest import build_manifest
 from gblend.pipelines.dataset import PreprocessConfig, preprocess
 from gblend.pipelines.manifest import write_manifest

@@ -63,7 +63,8 @@ def to_manifest(folder: Path) -> None:
     """Do the work of `gblend manifest audioset`, except for listing the files."""
     import pyarrow as pa
 
-    from gblend.pipelines.annotations import name_files, open_texts
+    from gblend.pipelines.annotations.file_names import name_files
+    from gblend.pipelines.annotations.text_files import open_texts
     from gblend.pipelines.build_manifest import build_manifest
     from gblend.pipelines.manifest import write_manifest
     from gblend.pipelines.manifest_report import write_report

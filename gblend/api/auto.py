@@ -9,7 +9,7 @@ from typing import Any, Literal, get_args
 
 from gblend.api.auto_dataset import MAX_ERROR_RATE, embedded_dataset, list_clips, log_command, read_source
 from gblend.api.comparison import Comparison, result_of
-from gblend.api.dataset import Dataset, Device
+from gblend.api.dataset import Dataset
 from gblend.api.run import Run, load_run
 from gblend.api.settings.gpus import require_device, require_gpu_type
 from gblend.api.settings.resolve import resolve_config
@@ -25,6 +25,7 @@ from gblend.automl.score import model_scores, with_checks
 from gblend.automl.settings import read_settings, started_settings, update_settings
 from gblend.config import TrainConfig
 from gblend.data.clip_contents import MutedClips
+from gblend.data.embedding_options import Device
 from gblend.data.run_data import RunData, load_run_data
 from gblend.embedding.presets import PRESETS, Preset, choose_encoders, with_options
 from gblend.embedding.video_models import usual_frames

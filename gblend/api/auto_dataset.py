@@ -10,7 +10,7 @@ from typing import Any
 
 import pyarrow as pa
 
-from gblend.api.dataset import Dataset, Device
+from gblend.api.dataset import Dataset
 from gblend.api.embedding import with_absolute_folder
 from gblend.api.manifest import Manifest
 from gblend.api.preprocessing import preprocess
@@ -27,6 +27,7 @@ from gblend.automl.dataset import (
 from gblend.automl.settings import AutoSettings
 from gblend.automl.shared_videos import without_shared_videos
 from gblend.automl.upgrades import warn_without_digests
+from gblend.data.embedding_options import Device
 from gblend.data.embedding_source import EmbeddingSource, read_embedding_sources
 from gblend.embedding.extractor import MOTION
 from gblend.embedding.presets import FPS, PresetEncoder, with_options

@@ -13,7 +13,7 @@ import pyarrow as pa
 
 import gblend
 from gblend.config.custom_code import name_of
-from gblend.data.embedding_options import EmbeddingOptions, Precision
+from gblend.data.embedding_options import Device, EmbeddingOptions, Precision
 from gblend.errors import InputError
 from gblend.process.machine_limits import limit_cpus
 from gblend.process.progress import progress
@@ -28,7 +28,6 @@ if TYPE_CHECKING:
 
 logger = logging.getLogger(__name__)
 
-Device = Literal["auto", "cpu", "cuda"]
 OnChange = Literal["refuse", "redo"]
 
 

@@ -5,7 +5,7 @@ import os
 from collections.abc import Callable, Sequence
 from dataclasses import asdict, replace
 from functools import partial
-from typing import Any, Literal, TypeVar, get_args
+from typing import Any, TypeVar, get_args
 
 import torch
 
@@ -13,6 +13,7 @@ import gblend
 from gblend.api.settings.gpus import require_gpu_type
 from gblend.config.custom_code import name_of
 from gblend.data.clip_texts import have_texts_changed
+from gblend.data.embedding_options import Device
 from gblend.data.embedding_source import read_embedding_sources
 from gblend.embedding.embed_dataset import EmbedConfig, embed_dataset
 from gblend.embedding.finished_dataset import EmbedShards, embed_here
@@ -36,7 +37,6 @@ from gblend.workers.session import connect
 
 logger = logging.getLogger(__name__)
 
-Device = Literal["auto", "cpu", "cuda"]
 
 Summary = TypeVar("Summary")
 

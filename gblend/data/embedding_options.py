@@ -8,6 +8,7 @@ from gblend.errors import InputError
 from gblend.schemas.bursts import FRAME_INTERVAL_S
 from gblend.schemas.checks import require, require_one_of, require_whole
 
+Device = Literal["auto", "cpu", "cuda"]
 Precision = Literal["fp32", "auto"]
 
 

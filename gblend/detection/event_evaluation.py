@@ -18,9 +18,11 @@ from gblend.inference.file_prediction import LIMITS, decode_job
 from gblend.inference.inputs.sources import sources_below
 from gblend.inference.loaded_model import LoadedModel
 from gblend.networks.gpu_support import usable_gpus
-from gblend.pipelines.annotations import BadRows, events_by_video, read_events
+from gblend.pipelines.annotations.events.cut_clips import events_by_video
+from gblend.pipelines.annotations.events.read_events import read_events
 from gblend.pipelines.annotations.frame_folders import explain_frames
 from gblend.pipelines.annotations.match_files import stems
+from gblend.pipelines.annotations.table import BadRows
 from gblend.pipelines.annotations.text_files import counted
 from gblend.pipelines.decoding.clip_types import ClipFailure
 from gblend.pipelines.media.listing import Listing

@@ -101,14 +101,6 @@ def clean_up(prefix: str, root: str) -> None:
             _remove_abandoned(os.path.join(root, name))
 
 
-def is_abandoned(path: str) -> bool:
-    """Whether the processes that used a directory have ended."""
-    lock = _lock_abandoned(path)
-    if lock is not None:
-        os.close(lock)
-    return lock is not None or _is_unowned(path)
-
-
 def _remove_abandoned(path: str) -> None:
     """Remove a directory if nobody uses it. It stays locked meanwhile, so that nobody joins it."""
     lock = _lock_abandoned(path)

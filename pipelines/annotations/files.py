@@ -194,12 +194,8 @@ def explain_files(paths: Any) -> str:
     for kind, (extensions, hint) in OTHER_FILES.items():
         files = paths.filter(pa.array(are_media(paths, extensions.split())))
         if len(files):
-            return f"{kind} ({_count_text(files)}); {hint}"
+            return f"{kind} (.{files[0].as_py().rpartition('.')[2]}: {len(files)}); {hint}"
     return ""
-
-
-def _count_text(files: Any) -> str:
-    return f".{files[0].as_py().rpartition('.')[2]}: {len(files)}"
 
 
 def _pattern(extensions: Iterable[str]) -> str:

@@ -186,24 +186,6 @@ def unlabelled_cells(table: pa.Table, *, what: str) -> Cells:
     return annotation_cells(file, columns, what=what), columns, []
 
 
-def parse_table(
-    text: Text, *, what: str, default_task: str = "label", bad_rows: BadRows = "refuse", videos: str = ""
-) -> Annotations:
-    r"""Read annotations from CSV, JSON lines or a JSON array of objects. ``what`` names the file in errors.
-
-    It needs the columns, or the keys of JSON, ``path``, ``split`` and ``label``, or ``label.TASK`` for each of several
-    tasks; ``start``, ``end``, ``id`` and ``group`` are optional. Other common names are understood (column_names.py). A
-    cell with several labels has ``|`` between them. Paths may begin with the video root, ``videos``.
-
-    >>> parse_table("path,split,label\na.mp4,train,dog\n", what="x.csv").table["name"].to_pylist()
-    ['a.mp4']
-    >>> parse_table('{"path": "a.mp4", "split": "val", "label": [1, 2]}', what="x.jsonl").tasks[0].classes
-    ('1', '2')
-    """
-    cells = _text_cells(text, partial(_find_columns, default_task=default_task, what=what, videos=videos), what=what)
-    return to_annotations(*cells, sources=[what], bad_rows=bad_rows, videos=videos)
-
-
 def _text_cells(text: Text, find: Callable[[pa.Schema], Columns], *, what: str) -> Cells:
     bad: list[BadRow] = []
     _, first = next(text_lines(text, what=what), (0, ""))

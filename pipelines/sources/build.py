@@ -7,9 +7,11 @@ from typing import Any
 
 import pyarrow as pa
 
-from gblend.pipelines.annotations import Annotations, BadRows, FileContents, SourceVideos, name_files
+from gblend.pipelines.annotations.events.videos import SourceVideos
+from gblend.pipelines.annotations.file_names import FileContents, name_files
 from gblend.pipelines.annotations.lengths import SourceLengths
 from gblend.pipelines.annotations.notes import LeftOutNote
+from gblend.pipelines.annotations.table import Annotations, BadRows
 from gblend.pipelines.build_manifest import SharedVideos, build_manifest
 from gblend.pipelines.decoding.clip_types import VideoLength
 from gblend.pipelines.decoding.subprocess_client import shared_decoder

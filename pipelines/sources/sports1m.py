@@ -34,18 +34,14 @@ URL_PREFIX = r"^(https?://)?(www\.)?(youtube\.com/watch\?(.*&)?v=|youtu\.be/)"
 """Matches the part of a URL before the video id."""
 
 
-def read_classes(text: Text, *, what: str) -> tuple[str, ...]:
-    r"""Read the class names from ``labels.txt``.
+def read_classes(text: Text, *, what: str) -> dict[str, int]:
+    r"""Read the class names and their numbers from ``labels.txt``.
 
     >>> read_classes("/m/010dmf,isle of man tt\n/m/012v4j,hiking\n", what="sports_mids.txt")
     Traceback (most recent call last):
         ...
     gblend.errors.InputError: sports_mids.txt has the classes in another order than the annotations; take labels.txt
     """
-    return tuple(_read_numbered_classes(text, what=what))
-
-
-def _read_numbered_classes(text: Text, *, what: str) -> dict[str, int]:
     numbers = class_numbers(text, what=what, first=0)
     names = [*numbers]
     if _checksum(names[1:]) == NAMES_SHA256:  # The first line is a header.
@@ -129,7 +125,7 @@ def manifest(
         task: Name of the task.
     """
     with open_texts(annotations) as texts, open_texts([classes]) as lists:
-        names = _read_numbered_classes(lists[classes], what=classes)
+        names = read_classes(lists[classes], what=classes)
         clips = parse(texts, classes=names, task=task, splits=splits, bad_rows=flags.bad_rows)
     clips = draw_validation(clips, val, seed=seed)
     return build(clips, flags)

@@ -8,25 +8,20 @@ from typing import Any
 import pyarrow as pa
 
 from gblend.errors import shorten
-from gblend.pipelines.annotations import (
-    CutConfig,
-    CutVideos,
-    cut_clips,
-    draw_validation,
-    from_csv,
-    from_folder,
-    read_events,
-)
 from gblend.pipelines.annotations.columns import to_array
 from gblend.pipelines.annotations.csv_cells import format_csv
+from gblend.pipelines.annotations.events.cut_clips import CutConfig, CutVideos, cut_clips
+from gblend.pipelines.annotations.events.read_events import read_events
+from gblend.pipelines.annotations.folder import from_folder
 from gblend.pipelines.annotations.frame_rates import folders_of_table
 from gblend.pipelines.annotations.match_files import find_paths
 from gblend.pipelines.annotations.mixed_tables import distinct_tables, mixed_table_notes
 from gblend.pipelines.annotations.notes import WarningNote
-from gblend.pipelines.annotations.table import OWN_PREFIX, Annotations, draw_all_splits
+from gblend.pipelines.annotations.table import OWN_PREFIX, Annotations, draw_all_splits, draw_validation
 from gblend.pipelines.annotations.table_overlap import is_part_of_val, without_repeated_clips
 from gblend.pipelines.annotations.table_splits import roles_of_tables
 from gblend.pipelines.annotations.text_beside import add_texts_beside
+from gblend.pipelines.annotations.user_table import from_csv
 from gblend.pipelines.manifest import earlier_manifest
 from gblend.pipelines.sources.build import (
     BuiltManifest,

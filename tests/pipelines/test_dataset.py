@@ -7,7 +7,6 @@ import pyarrow.parquet as pq
 import pytest
 
 from gblend.pipelines import job_estimate as estimate_module
-from gblend.pipelines.annotations import parse_table
 from gblend.pipelines.build_manifest import build_manifest
 from gblend.pipelines.dataset import (
     ChangedDatasetError,
@@ -24,6 +23,7 @@ from gblend.pipelines.shards.write_shard import write_shard
 from gblend.schemas.features import FeatureSpec, RgbSpec
 from gblend.schemas.layout import DatasetInfo
 from tests.support.small_jobs import FEATURES, GOOD, config, contents, run
+from tests.support.text_tables import parse_table
 
 pytestmark = pytest.mark.slow
 

@@ -19,7 +19,7 @@ from gblend.data.shard_reader import ClipReader
 from gblend.inspection.inventory import take_inventory
 from gblend.inspection.inventory_text import to_text
 from gblend.jobs.cli import main
-from gblend.pipelines.annotations import from_csv
+from gblend.pipelines.annotations.user_table import from_csv
 from gblend.pipelines.build_manifest import build_manifest
 from gblend.pipelines.dataset import ChangedDatasetError, PreprocessConfig, preprocess
 from gblend.pipelines.decoding.clip_types import DecodeLimits

@@ -10,7 +10,6 @@ import pytest
 
 from benchmarks.shared.object_store import object_store
 from gblend.pipelines import dataset, engines
-from gblend.pipelines.annotations import parse_table
 from gblend.pipelines.build_manifest import build_manifest
 from gblend.pipelines.dataset import PreprocessConfig, ShardError
 from gblend.pipelines.decoding.clip_types import ClipRequest, DecodeJob, DecodeLimits, SourceRequest
@@ -22,6 +21,7 @@ from gblend.pipelines.shards import shard_task
 from gblend.storage.scratch import process_scratch
 from tests.support.media import ordinary_clip
 from tests.support.small_jobs import FEATURES, contents, run
+from tests.support.text_tables import parse_table
 
 pytestmark = pytest.mark.slow
 

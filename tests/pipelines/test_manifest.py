@@ -4,11 +4,13 @@ import pyarrow.compute as pc
 import pyarrow.parquet as pq
 import pytest
 
-from gblend.pipelines.annotations import from_csv, from_folder, parse_table
+from gblend.pipelines.annotations.folder import from_folder
+from gblend.pipelines.annotations.user_table import from_csv
 from gblend.pipelines.build_manifest import build_manifest
 from gblend.pipelines.manifest import read_manifest, write_manifest
 from gblend.pipelines.media.listing import list_root
 from gblend.pipelines.media.root import MediaRoot
+from tests.support.text_tables import parse_table
 
 
 def test_a_spreadsheet_export_reads_like_a_plain_file(tmp_path):

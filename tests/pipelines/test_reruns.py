@@ -8,7 +8,6 @@ import pyarrow.parquet as pq
 import pytest
 
 from gblend.errors import InputError
-from gblend.pipelines.annotations import parse_table
 from gblend.pipelines.build_manifest import build_manifest
 from gblend.pipelines.dataset import TooManyFailuresError
 from gblend.pipelines.decoding.clip_types import DecodeLimits
@@ -16,6 +15,7 @@ from gblend.pipelines.manifest import write_manifest
 from gblend.storage.dataset_files import read_dataset_info
 from tests.support.media import steady, write_media
 from tests.support.small_jobs import GOOD, config, contents, files_below, run
+from tests.support.text_tables import parse_table
 
 pytestmark = pytest.mark.slow
 

@@ -9,7 +9,7 @@ import pytest
 from gblend.data.clip_index import read_index
 from gblend.data.shard_reader import ClipReader
 from gblend.errors import StoreError
-from gblend.pipelines.annotations import from_folder, parse_table
+from gblend.pipelines.annotations.folder import from_folder
 from gblend.pipelines.build_manifest import build_manifest
 from gblend.pipelines.dataset import preprocess
 from gblend.pipelines.decoding import subprocess_pipe
@@ -23,6 +23,7 @@ from gblend.storage.files import Store
 from tests.support.forked_decoder import FORKED
 from tests.support.s3_objects import objects, put
 from tests.support.small_jobs import FEATURES, GOOD, contents
+from tests.support.text_tables import parse_table
 
 pytestmark = pytest.mark.slow
 

@@ -14,7 +14,6 @@ from gblend.data.clip_index import read_index
 from gblend.data.inputs import custom_input
 from gblend.data.shard_reader import ClipReader
 from gblend.inspection.inventory import take_inventory
-from gblend.pipelines.annotations import parse_table
 from gblend.pipelines.build_manifest import build_manifest
 from gblend.pipelines.dataset import ChangedDatasetError, PreprocessConfig, TooManyFailuresError, preprocess
 from gblend.pipelines.decoding.clip_types import DecodeLimits
@@ -24,6 +23,7 @@ from gblend.pipelines.media.root import MediaRoot
 from gblend.pipelines.tensor_files import read_tensors_of_clip
 from gblend.schemas.features import FeatureSpec
 from gblend.storage.dataset_files import read_dataset_info
+from tests.support.text_tables import parse_table
 
 LENGTHS = {"a": 1, "b": 7, "c": 300, "d": 4, "e": 2, "f": 5}
 SPLITS = {"a": "train", "b": "train", "c": "train", "d": "val", "e": "test", "f": "train"}

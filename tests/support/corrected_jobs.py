@@ -2,12 +2,12 @@
 
 from gblend.data.clip_index import read_index
 from gblend.data.shard_reader import ClipReader
-from gblend.pipelines.annotations import parse_table
 from gblend.pipelines.build_manifest import build_manifest
 from gblend.pipelines.dataset import PreprocessConfig
 from gblend.pipelines.manifest import write_manifest
 from gblend.schemas.features import FeatureSpec, RgbSpec
 from gblend.storage.dataset_files import read_dataset_info
+from tests.support.text_tables import parse_table
 
 FEATURES = FeatureSpec(rgb=RgbSpec(fps=5.0, fixed_size_px=(32, 48)), modalities=("rgb", "logmel"))
 BEFORE = {

@@ -2,12 +2,12 @@
 
 from pathlib import Path
 
-from gblend.pipelines.annotations import parse_table
 from gblend.pipelines.build_manifest import build_manifest
 from gblend.pipelines.dataset import PreprocessConfig, preprocess
 from gblend.pipelines.manifest import write_manifest
 from gblend.schemas.features import FeatureSpec, RgbSpec
 from tests.support.media import ordinary_clip, steady, tone, write_media
+from tests.support.text_tables import parse_table
 
 FEATURES = FeatureSpec(rgb=RgbSpec(fps=10.0, fixed_size_px=(48, 64)))
 GOOD = [f"{letter}.mp4" for letter in "abcdefgh"]

@@ -37,6 +37,7 @@ from gblend.pipelines.annotations.user_table import (
 from gblend.pipelines.decoding.clip_types import AudioFile, ClipFailure
 from gblend.pipelines.decoding.errors import BadSpanError, MissingFileError, OutsideRootError, UnreadableError
 from gblend.pipelines.media.listing import list_root
+from gblend.pipelines.media.remote_files import MAX_LISTED_FOLDERS
 from gblend.pipelines.media.root import MediaRoot
 from gblend.schemas.tables import AUDIO_REPLACES, AUDIO_URI
 from gblend.storage.files import Store
@@ -44,9 +45,6 @@ from gblend.storage.paths import absolute
 from gblend.storage.store_errors import is_missing, is_refused
 
 logger = logging.getLogger(__name__)
-
-MAX_LISTED_FOLDERS = 1000
-"""For a table with more folders, the whole root is listed, which takes a store fewer requests."""
 
 MAX_CHECKED_FILES = 32
 """Up to so many files are looked up one by one. Beside the predictions for more, a listing takes little time."""

@@ -10,7 +10,7 @@ import pytest
 from gblend.detection import event_evaluation
 from gblend.detection.curves import Curves
 from gblend.jobs.evaluate import evaluate as evaluate_job
-from gblend.pipelines.annotations import SourceVideos
+from gblend.pipelines.annotations.events.videos import SourceVideos
 from gblend.pipelines.decoding.clip_types import VideoLength
 from gblend.pipelines.media.root import MediaRoot
 from gblend.schemas.task import Task

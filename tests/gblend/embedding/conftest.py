@@ -4,13 +4,13 @@ import shutil
 
 import pytest
 
-from gblend.pipelines.annotations import parse_table
 from gblend.pipelines.build_manifest import build_manifest
 from gblend.pipelines.dataset import PreprocessConfig, preprocess
 from gblend.pipelines.manifest import write_manifest
 from gblend.schemas.features import FeatureSpec, RgbSpec
 from tests.support.media import moving_square, steady, tone, write_media
 from tests.support.one_process import write_in_one_process
+from tests.support.text_tables import parse_table
 
 RGB = RgbSpec(fps=10.0, short_side_px=40, codec="raw")
 

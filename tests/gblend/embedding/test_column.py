@@ -10,7 +10,6 @@ import pyarrow.parquet as pq
 import pytest
 
 from gblend.embedding.column import ColumnConfig, add_column
-from gblend.pipelines.annotations import parse_table
 from gblend.pipelines.build_manifest import build_manifest
 from gblend.pipelines.manifest import check_manifest
 from gblend.pipelines.settings import PreprocessConfig
@@ -21,6 +20,7 @@ from gblend.schemas import DatasetInfo, FeatureSpec, LogmelSpec, RgbSpec, requir
 from gblend.storage.dataset_files import find_done
 from gblend.storage.files import Store
 from tests.support.media import ordinary_clip
+from tests.support.text_tables import parse_table
 
 FEATURES = FeatureSpec(modalities=("rgb",), rgb=RgbSpec(fps=10.0, fixed_size_px=(48, 64)))
 SPLITS = {"a": "train", "b": "train", "c": "train", "d": "val", "e": "test", "corrupt": "train"}

@@ -6,7 +6,7 @@ import time
 
 import pytest
 
-from gblend.storage.scratch import is_abandoned, make_scratch
+from gblend.storage.scratch import make_scratch
 
 HOLD = """
 import sys
@@ -49,7 +49,7 @@ def test_the_directory_of_a_killed_process_is_removed_by_the_next_and_a_living_o
     killed.send_signal(signal.SIGKILL)
     killed.wait()
     (tmp_path / "x-of-somebody-else").mkdir()
-    assert (is_abandoned(kept), is_abandoned(left)) == (False, True)
+    assert os.path.isdir(left)
     made = make_scratch("x-", root=str(tmp_path))
     names = {os.path.basename(path) for path in (kept, made.path)}
     assert set(os.listdir(tmp_path)) == {*names, "x-of-somebody-else"}

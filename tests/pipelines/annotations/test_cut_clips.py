@@ -1,7 +1,8 @@
 import pytest
 
-from gblend.pipelines.annotations import CutConfig, SourceVideos, cut_clips, read_events
-from gblend.pipelines.annotations.events.videos import EventList
+from gblend.pipelines.annotations.events.cut_clips import CutConfig, cut_clips
+from gblend.pipelines.annotations.events.read_events import read_events
+from gblend.pipelines.annotations.events.videos import EventList, SourceVideos
 from gblend.pipelines.decoding.clip_types import VideoLength
 from gblend.pipelines.sources.user_sources import events_csv
 from gblend.schemas.task import Event

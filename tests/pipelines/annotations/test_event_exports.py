@@ -7,7 +7,8 @@ import json
 import pytest
 
 import gblend
-from gblend.pipelines.annotations import SourceVideos, read_events
+from gblend.pipelines.annotations.events.read_events import read_events
+from gblend.pipelines.annotations.events.videos import SourceVideos
 from gblend.pipelines.decoding.clip_types import VideoLength
 from tests.support.media import steady, write_media
 

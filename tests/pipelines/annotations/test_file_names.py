@@ -3,7 +3,7 @@
 import pyarrow as pa
 import pytest
 
-from gblend.pipelines.annotations import name_files
+from gblend.pipelines.annotations.file_names import name_files
 from gblend.pipelines.build_manifest import build_manifest
 from gblend.pipelines.sources import kinetics, kinetics_sounds, vggsound
 

@@ -8,9 +8,10 @@ import fsspec
 import pyarrow as pa
 import pytest
 
-from gblend.pipelines.annotations import from_folder, parse_table, pick_files
 from gblend.pipelines.annotations.columns import make_clip_ids
 from gblend.pipelines.annotations.files import AUDIO_EXTENSIONS_BY_FORMAT, VIDEO_EXTENSIONS_BY_FORMAT, is_media
+from gblend.pipelines.annotations.folder import from_folder
+from gblend.pipelines.annotations.named_lists import pick_files
 from gblend.pipelines.build_manifest import build_manifest
 from gblend.pipelines.decoding.media_file import SAFE_OPTIONS
 from gblend.pipelines.manifest import repeated_rows
@@ -19,6 +20,7 @@ from gblend.pipelines.media.listing import list_root
 from gblend.pipelines.media.root import MediaRoot
 from gblend.pipelines.sources import crema_d, meld, ravdess
 from gblend.schemas.tables import make_clip_id, pc
+from tests.support.text_tables import parse_table
 
 
 def test_clip_ids_of_a_column_equal_those_of_single_rows():

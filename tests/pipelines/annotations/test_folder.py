@@ -4,7 +4,7 @@ from collections import defaultdict
 import pytest
 
 import gblend as gb
-from gblend.pipelines.annotations import from_folder
+from gblend.pipelines.annotations.folder import from_folder
 from gblend.pipelines.annotations.source_names import source_names
 from gblend.pipelines.annotations.splits import draw_splits
 

@@ -4,9 +4,9 @@ import unicodedata
 import pyarrow as pa
 import pytest
 
-from gblend.pipelines.annotations import parse_table
 from gblend.pipelines.annotations.match_files import find_paths
 from gblend.pipelines.build_manifest import build_manifest
+from tests.support.text_tables import parse_table
 
 FILES = ["one.mp4", "kitchen/two.mp4", "Café/élan 3.mp4", "a/b/.c/4.mov", "videos/one.mp4"]
 

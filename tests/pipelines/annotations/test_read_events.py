@@ -8,7 +8,8 @@ import pytest
 
 from gblend.detection.event_files import FORMAT_OF, format_events
 from gblend.errors import InputError
-from gblend.pipelines.annotations import SourceVideos, read_events
+from gblend.pipelines.annotations.events.read_events import read_events
+from gblend.pipelines.annotations.events.videos import SourceVideos
 from gblend.pipelines.decoding.clip_types import VideoLength
 from gblend.schemas.task import Event
 

@@ -6,7 +6,8 @@ import random
 
 import pytest
 
-from gblend.pipelines.annotations import from_csv, open_texts
+from gblend.pipelines.annotations.text_files import open_texts
+from gblend.pipelines.annotations.user_table import from_csv
 from gblend.pipelines.sources import audioset, crema_d, epic_kitchens, kinetics, kinetics_sounds, meld, vggsound
 
 ENCODINGS = ("utf-8", "utf-8-sig", "utf-16", "utf-16-le")

@@ -1,8 +1,9 @@
 """Copies of a video are found whatever their names, and stay in one split."""
 
-from gblend.pipelines.annotations import from_folder, parse_table
+from gblend.pipelines.annotations.folder import from_folder
 from gblend.pipelines.build_manifest import build_manifest
 from gblend.pipelines.media.root import MediaRoot
+from tests.support.text_tables import parse_table
 
 VIDEOS = {
     "dog/a.mp4": b"x" * 9000,

@@ -1,4 +1,4 @@
-from gblend.pipelines.annotations import from_folder
+from gblend.pipelines.annotations.folder import from_folder
 from gblend.pipelines.annotations.text_beside import MAX_BYTES, add_texts_beside, read_text_beside
 from gblend.pipelines.media.listing import list_root
 from gblend.pipelines.media.root import MediaRoot

@@ -1,6 +1,7 @@
 import pytest
 
-from gblend.pipelines.annotations import from_csv, open_texts
+from gblend.pipelines.annotations.text_files import open_texts
+from gblend.pipelines.annotations.user_table import from_csv
 from gblend.pipelines.sources import vggsound
 
 PLAIN = 'path,split,label\ncafé/a.mp4,train,"dog, big"\nb.mp4,val,naïve cat\n'

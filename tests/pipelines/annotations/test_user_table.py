@@ -7,9 +7,10 @@ import pyarrow as pa
 import pyarrow.parquet as pq
 import pytest
 
-from gblend.pipelines.annotations import from_csv, parse_table
+from gblend.pipelines.annotations.user_table import from_csv
 from gblend.pipelines.build_manifest import build_manifest
 from gblend.schemas.task import class_names
+from tests.support.text_tables import parse_table
 
 
 def labelled(labels, **options):

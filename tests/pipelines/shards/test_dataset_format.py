@@ -7,7 +7,6 @@ import pytest
 
 from gblend.data.clip_index import read_index
 from gblend.data.fingerprints import fingerprint
-from gblend.pipelines.annotations import parse_table
 from gblend.pipelines.build_manifest import build_manifest
 from gblend.pipelines.manifest import CheckedManifest
 from gblend.pipelines.settings import PreprocessConfig
@@ -21,6 +20,7 @@ from gblend.storage.dataset_files import find_done, read_dataset_info
 from gblend.storage.files import Store
 from tests.support.media import ordinary_clip
 from tests.support.paths import SHARED
+from tests.support.text_tables import parse_table
 
 NEW = FeatureSpec(rgb=RgbSpec(fps=10.0, fixed_size_px=(48, 64)))
 OLD = replace(NEW, flow=FlowSpec(preset="fast"), format_version=3)

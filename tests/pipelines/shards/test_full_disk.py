@@ -2,7 +2,6 @@ import subprocess
 
 import pytest
 
-from gblend.pipelines.annotations import parse_table
 from gblend.pipelines.build_manifest import build_manifest
 from gblend.pipelines.dataset import ShardError, preprocess
 from gblend.pipelines.manifest import write_manifest
@@ -11,6 +10,7 @@ from gblend.schemas.features import FeatureSpec, RgbSpec
 from gblend.storage.dataset_files import find_done
 from gblend.storage.files import Store
 from tests.support.media import ordinary_clip
+from tests.support.text_tables import parse_table
 
 
 @pytest.fixture

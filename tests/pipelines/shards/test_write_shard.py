@@ -9,7 +9,6 @@ import pyarrow as pa
 import pyarrow.compute as pc
 import pytest
 
-from gblend.pipelines.annotations import parse_table
 from gblend.pipelines.build_manifest import build_manifest
 from gblend.pipelines.decoding import subprocess_client
 from gblend.pipelines.decoding.clip_types import DecodeLimits
@@ -23,6 +22,7 @@ from gblend.schemas.task import decode_tasks
 from gblend.storage.dataset_files import find_done
 from gblend.storage.files import Store
 from tests.support.media import ordinary_clip, steady, write_media
+from tests.support.text_tables import parse_table
 
 pytestmark = pytest.mark.slow
 

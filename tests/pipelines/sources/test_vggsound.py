@@ -3,7 +3,7 @@ import io
 
 import pytest
 
-from gblend.pipelines.annotations import draw_validation
+from gblend.pipelines.annotations.table import draw_validation
 from gblend.pipelines.build_manifest import build_manifest
 from gblend.pipelines.sources import audioset, vggsound
 from gblend.schemas.tables import SPLITS, pc
