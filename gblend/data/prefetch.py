@@ -51,11 +51,6 @@ class Prefetch:
             self._closed = True
             self._turn.notify_all()
 
-    def join(self) -> None:
-        """Wait until the threads have ended."""
-        for thread in self._threads:
-            thread.join()
-
     def _work(self) -> None:
         cache = self._files.copies
         assert cache is not None, "there is nothing to prefetch without a cache"

@@ -147,13 +147,7 @@ def require_useful(run: FinishedRun) -> None:
 
 
 def _diverged_heads(run: FinishedRun) -> list[str]:
-    kept = [record for record in run.history if record.epoch == run.result.kept_epoch] or run.history[-1:]
-    return [
-        head
-        for record in kept
-        for head, score in record.train.items()
-        if score.count > 0 and not math.isfinite(score.loss_nats)
-    ]
+    return [head for head, score in run.kept_train_scores.items() if score.count and not math.isfinite(score.loss_nats)]
 
 
 def _unscored(result: RunResult) -> list[str]:

@@ -108,10 +108,5 @@ def _train_score(run: FinishedRun, task: str, metric: str) -> float:
 
 
 def _train_scores(run: FinishedRun, task: str) -> list[HeadScore]:
-    kept = [record for record in run.history if record.epoch == run.result.kept_epoch] or run.history[-1:]
-    return [
-        score
-        for record in kept
-        for head, score in record.train.items()
-        if branch_of(head) == plain_predictor(run.result) and task in ("", task_key_of(head))
-    ]
+    predictor, scores = plain_predictor(run.result), run.kept_train_scores.items()
+    return [score for head, score in scores if branch_of(head) == predictor and task in ("", task_key_of(head))]

@@ -35,8 +35,7 @@ def is_far_worse(fused: HeadScore, unimodal: HeadScore) -> bool:
 
 def underfitting(run: FinishedRun) -> str:
     """Report such a head in the model that a run has kept, with the likely remedy. May be empty."""
-    kept = [record for record in run.history if record.epoch == run.result.kept_epoch] or run.history[-1:]
-    scores = kept[0].train if kept else {}
+    scores = run.kept_train_scores
     for key, heads in heads_by_task(tuple(scores)).items():
         fused = head_name(key, FUSED)
         if fused not in heads or fused in run.result.untrained_heads:

@@ -22,6 +22,7 @@ from gblend.schemas.run import (
     WEIGHTS_FILE,
     EpochRecord,
     EstimateRecord,
+    HeadScore,
     RunResult,
     epoch_record,
     estimate_record,
@@ -48,6 +49,12 @@ class FinishedRun:
     """Records of ``weights.jsonl`` by epoch; empty if the method estimates no weights."""
     directory: str = ""
     """Run directory, for files that are only read when needed; empty for a run that was never written."""
+
+    @property
+    def kept_train_scores(self) -> dict[str, HeadScore]:
+        """Scores on training clips by head, at the epoch whose model the run has kept; empty without a history."""
+        kept = [record for record in self.history if record.epoch == self.result.kept_epoch] or self.history[-1:]
+        return dict(kept[0].train) if kept else {}
 
 
 def read_run(directory: str, predict_by: str | None = None, measure_by: str | None = None) -> FinishedRun:

@@ -42,6 +42,11 @@ def remote(source, local) -> str:
     return f"{source}/data"
 
 
+def join(prefetch):
+    for thread in prefetch._threads:
+        thread.join()
+
+
 def test_local_files_are_read_where_they_are(local, tmp_path):
     info = read_dataset_info(str(local))
     for data in (str(local), f"file://{local}"):
@@ -113,7 +118,7 @@ def test_prefetching_stays_ahead_of_the_batches_by_so_many_bytes(remote, tmp_pat
     prefetch.reached(2)
     wait_for(lambda: cached() == 4)
     prefetch.reached(5)
-    prefetch.join()
+    join(prefetch)
     assert cached() == 5
 
 
@@ -148,7 +153,7 @@ def test_threads_that_fetch_ahead_agree_on_where_they_are(died):
     files.cache.fetch = fetched.append
     files.stored = lambda shard, name: StoredFile(url=name, sha256="", size=1)
     names = [f"{i:03d}.arrow" for i in range(200)]
-    Prefetch(files, [[("train/00000", name)] for name in names], ahead_bytes=1000).join()
+    join(Prefetch(files, [[("train/00000", name)] for name in names], ahead_bytes=1000))
     assert (died, sorted(file.url for file in fetched)) == ([], names)
 
 
@@ -156,6 +161,6 @@ def test_a_source_that_does_not_respond_ends_fetching_ahead_without_a_traceback(
     flaky.period = 1
     files = ShardFiles("memory://flaky", ShardCache(limit_bytes=1))
     files.cache.fetch = pytest.fail
-    Prefetch(files, [[("train/00000", "rgb.arrow")]], ahead_bytes=10).join()
+    join(Prefetch(files, [[("train/00000", "rgb.arrow")]], ahead_bytes=10))
     assert died == []
     assert flaky.requests == 7
