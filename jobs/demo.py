@@ -161,8 +161,8 @@ def atari_on_ray(root: Path, *, seed: int) -> Result:
     paths = {"run": f"{root}/run", "search": f"{root}/search", "predictions": f"{root}/predictions.parquet"}
     score, examples = atari_jobs.score_predictions(read_parts(paths["predictions"]), plans)
     echo(f"the cluster has stopped\n\n{score}\n\n{examples}\n")
-    command = [gblend_here(), "predict", "--run", paths["run"], str(root / "videos" / plans[-1].path)]
-    echo(f"to predict without a cluster: {shlex.join(command)}")
+    words = ["predict", "--run", paths["run"], str(root / "videos" / plans[-1].path)]
+    echo(f"to predict without a cluster: {gblend_here()} {shlex.join(words)}")
     echo(f"the trials of the search: {paths['search']}/{REPORT_FILE}")
     echo("for the model and its loss weights over time, open this file in a browser:")
     return Result(path=f"{paths['run']}/{REPORT_FILE}", data={"score": asdict(score), **paths})
@@ -205,7 +205,7 @@ def record_clips(plans: Sequence[ClipPlan], root: Path, *, steps: int) -> str:
 
 
 def next_steps(out: str, *, seeds: Sequence[int], command: str) -> list[str]:
-    """Return more commands to try. ``command`` calls gblend, and ``out`` is as the user gave it.
+    """Return more commands to try. ``command`` calls gblend in a shell, and ``out`` is as the user gave it.
 
     >>> for line in next_steps("demo-out", seeds=[0, 1], command="gblend"):
     ...     print(line)
@@ -213,11 +213,11 @@ def next_steps(out: str, *, seeds: Sequence[int], command: str) -> list[str]:
     look at the clips:  gblend inspect demo-out/data --contact-sheet demo-out/sheet.png
     your own videos:    README.md, "Your own videos"
     """
-    more = [command, "compare", "demo", "--data", f"{out}/data", "--out", f"{out}/comparison"]
-    look = [command, "inspect", f"{out}/data", "--contact-sheet", f"{out}/sheet.png"]
+    more = ["compare", "demo", "--data", f"{out}/data", "--out", f"{out}/comparison"]
+    look = ["inspect", f"{out}/data", "--contact-sheet", f"{out}/sheet.png"]
     return [
-        f"add the ensembles:  {shlex.join([*more, '--seeds', *map(str, seeds)])}",
-        f"look at the clips:  {shlex.join(look)}",
+        f"add the ensembles:  {command} {shlex.join([*more, '--seeds', *map(str, seeds)])}",
+        f"look at the clips:  {command} {shlex.join(look)}",
         'your own videos:    README.md, "Your own videos"',
     ]
 

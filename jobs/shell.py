@@ -1,6 +1,7 @@
 """Commands as a user would type them in this shell."""
 
 import os
+import shlex
 import shutil
 import sys
 from pathlib import Path
@@ -12,7 +13,7 @@ def gblend_here() -> str:
     if shutil.which("gblend") or not beside.exists():
         return "gblend"
     # A submitted job works in a temporary directory, so a path that leads out of it is wrong in the user's shell.
-    return os.path.relpath(beside) if Path.cwd() in beside.parent.parents else str(beside)
+    return shlex.quote(os.path.relpath(beside) if Path.cwd() in beside.parent.parents else str(beside))
 
 
 def as_typed_here(command: str) -> str:
