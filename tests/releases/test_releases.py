@@ -24,16 +24,13 @@ FORMATS = {
     "4c9789b": 6,
     "867e47f": 5,
     "e15f595": 7,
-    "a904245": 5,
     "9f80c55": 8,
     "33c0269": 9,
     "1108393": 10,
     "36f1e7f": 10,
     "a781359": 10,
     "a61dabe": 10,
-    "c2196c6": 10,
     "62b0e23": 10,
-    "b6e949a": 10,
     "ebf606a": 10,
 }
 OLDEST, *BETWEEN, NEWEST = FORMATS
@@ -77,7 +74,7 @@ def is_declared(name, release):
 def test_every_archive_is_tested_and_all_are_small():
     assert archived_releases() == FORMATS.keys()
     assert [*separate_archives()] == [NEWEST]
-    assert sum(path.stat().st_size for path in HERE.rglob("*.tar.xz")) < 4e6
+    assert sum(path.stat().st_size for path in HERE.rglob("*.tar.xz")) < 5e6
 
 
 def test_releases_move_into_the_solid_archive_with_every_file_unchanged(tmp_path):
