@@ -51,7 +51,7 @@ def test_two_synchronized_workers_have_them_too(tmp_path):
 
 @pytest.mark.parametrize("seed", seeds(2))
 def test_a_probe_is_measured_like_the_run_of_its_branch(seed, tmp_path):
-    data, config = draw_run(seed)
+    data, config = draw_run(seed, untrained_start="measured")  # Otherwise some heads start from guessing.
     branch = data.modalities[0]
     train_run(tmp_path / "online", "online", config=config, data=data)
     train_run(tmp_path / "alone", f"uni:{branch}", config=config, data=data)
