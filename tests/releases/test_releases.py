@@ -32,16 +32,10 @@ FORMATS = {
     "a61dabe": 10,
     "62b0e23": 10,
     "ebf606a": 10,
+    "5c4a36a": 10,
 }
 OLDEST, *BETWEEN, NEWEST = FORMATS
 CHANGED_DEFAULTS = json.loads((ROOT / "tests/changed_defaults.json").read_text())
-
-NOT_IN_THE_MANUAL = (
-    "gblend.EncodersConfig.places",
-    "gblend.schemas.FeatureSpec.without_places",
-    "gblend.schemas.LogmelSpec.numbers",
-)
-"""Members that the archive of 0.14.0 lists, although its built reference omits them."""
 
 flags_today = functools.cache(interface.flags)
 
@@ -98,8 +92,6 @@ def test_documented_names_take_the_same_arguments(newest):
     assert len(newest["names"]) > 300
     broken = []
     for path, before in newest["names"].items():
-        if path in NOT_IN_THE_MANUAL:
-            continue
         try:
             now = interface.parameters(interface.resolve(path))
         except (ImportError, AttributeError):
