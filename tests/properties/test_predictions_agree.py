@@ -92,7 +92,10 @@ def train(tmp_path_factory):
 
 
 @pytest.fixture
-def run(request, train) -> ScoredRun:
+def run(request, train, monkeypatch, tmp_path_factory) -> ScoredRun:
+    if request.param["tasks"] == "single+multi" and find_method(request.param["method"]).is_ensemble:
+        # MLflow's file store cannot hold both `final/val/mean` and `final/val/mean/loss_nats` (docs/monitoring.md).
+        monkeypatch.setenv("MLFLOW_TRACKING_URI", f"sqlite:///{tmp_path_factory.getbasetemp()}/mlflow.db")
     return train(**request.param)
 
 
