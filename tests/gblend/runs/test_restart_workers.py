@@ -105,7 +105,7 @@ def test_run_of_three_workers_gives_the_same_bits_after_any_stop(directory, repo
 
 def test_only_worker_0_reports_the_progress(reports):
     assert len(reports[0]["drop"]["lines"]) > 10
-    assert all(line.startswith("online seed 0") for line in reports[0]["drop"]["lines"])
+    assert all(line.removeprefix("warning: ").startswith("online seed 0") for line in reports[0]["drop"]["lines"])
     assert [report["drop"]["lines"] for report in reports[1:]] == [[], []]
 
 
