@@ -109,32 +109,25 @@ class ShardEmbedder:
     @cached_property
     def source(self) -> EmbeddingSource:
         """How the features are made."""
-        config, identity = self.config, self._encoder.identity
-        if self._encoder.extract is not None and self._encoder.reads != "text":
-            return EmbeddingSource(
-                encoder=config.encoder,
-                weights_sha256=identity.sha256,
-                former_sha256=identity.former(),
-                code_sha256=identity.code_sha256,
-                fps=0.0,
-                extracts_from=self._encoder.reads,
-                timed_by=self.timed_by,
-                dense_frames=bool(config.videos),
-            )
-        fps = 0.0 if config.text else config.fps
-        speech = {} if self._texts is None or self._texts.speech is None else asdict(self._texts.speech)
-        reads = self._encoder.reads
-        return EmbeddingSource(
+        config, identity, reads = self.config, self._encoder.identity, self._encoder.reads
+        source = EmbeddingSource(
             encoder=config.encoder,
             weights_sha256=identity.sha256,
             former_sha256=identity.former(),
             code_sha256=identity.code_sha256,
+            fps=0.0,
+            dense_frames=bool(config.videos),
+        )
+        if self._encoder.extract is not None and reads != "text":
+            return replace(source, extracts_from=reads, timed_by=self.timed_by)
+        speech = {} if self._texts is None or self._texts.speech is None else asdict(self._texts.speech)
+        return replace(
+            source,
             revision=identity.revision,
-            fps=fps,
+            fps=0.0 if config.text else config.fps,
             column=config.text,
             modality=None if reads == "text" or reads == modality_read_by(config.encoder) else reads,
             options=replace(config.options, frames=self._encoder.frames or config.options.frames),
-            dense_frames=bool(config.videos),
             **speech,
         )
 
