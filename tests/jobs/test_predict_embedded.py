@@ -9,11 +9,13 @@ from pathlib import Path
 import numpy as np
 import pytest
 
+import gblend as gb
 from gblend.data.choose_window import Views
 from gblend.jobs.cli import main
 from gblend.runs.evaluation import measure_views, open_evaluation
 from gblend.schemas import FeatureSpec, RgbSpec
 from tests.support import tiny_encoder
+from tests.support.media import steady, write_media
 from tests.support.noisy_dataset import ACTION, CONFIG, train_on
 from tests.support.tone_dataset import write_tones
 
@@ -87,6 +89,27 @@ def test_videos_on_a_cluster_have_the_same_events_in_the_same_order(ray_session,
         written.append((out.read_text(), page.read_text()))
     assert written[0] == written[1]
     assert list(dict.fromkeys(re.findall(r"/(test-\d)\.mkv", written[0][0]))) == ["test-3", "test-0", "test-1"]
+
+
+@pytest.mark.in_process
+def test_clips_that_were_removed_from_the_manifest_do_not_decide_the_length_of_windows(tmp_path):
+    def store():
+        manifest = gb.Manifest.from_folder(tmp_path / "videos", val=0.0, test=0.0)
+        return gb.preprocess(manifest, out=tmp_path / "data", modalities=["rgb"], rgb=FEATURES.rgb, max_cpus=1)
+
+    lengths_s = [1] * 6 + [2] * 7
+    files = [tmp_path / f"videos/{'ab'[at % 2]}/{at}.mkv" for at in range(len(lengths_s))]
+    for file, length_s in zip(files, lengths_s, strict=True):
+        write_media(file, pts_s=steady(length_s))
+    store()
+    for file in files[6:]:
+        file.unlink()
+    long = write_media(tmp_path / "long.mkv", pts_s=steady(6))
+    data = store()
+    data.embed(ENCODER, name="look")
+    config = gb.recipes.features().with_settings({"modalities": ["look"], "epochs": 1, "min_epoch_steps": 0})
+    with gb.fit(data, config, method="uni:look", out=tmp_path / "run") as run:
+        assert "6 windows of 1 s" in run.predict([long])[0].note
 
 
 def test_the_head_of_the_features_says_what_the_file_lacks(made, run, capsys):

@@ -237,6 +237,9 @@ def test_a_clip_that_was_removed_before_audio_was_added_is_not_counted(videos, t
     data = store("rgb", "logmel", "waveform")
     fsspec.filesystem("memory").put(f"{data.path}/", "/unread-removed/", recursive=True)
     assert count(data.path) == count("memory://unread-removed") == [(count_noted() - 1, len(CLIPS) - 2)]
+    kept_s = sorted(clip.video_s or clip.audio_s for name, clip in CLIPS.items() if name != removed)
+    sampled_s = clip_lengths.sample_lengths_s(data.path, read_dataset_info(data.path), max_shards=len(CLIPS))
+    assert sorted(sampled_s) == pytest.approx(kept_s, abs=0.2)  # One frame
     data.embed("examples.custom_extractor:Pitch", name="pitch")
     assert main(["inspect", data.path]) == 0
     shutil.copy2(videos / removed, root / removed)
