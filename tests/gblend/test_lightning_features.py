@@ -75,7 +75,9 @@ def persistent():
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("wrap", [lambda loader: loader, Wrapped], ids=["plain", "wrapped"])
+@pytest.mark.parametrize(
+    "wrap", [pytest.param(lambda loader: loader, marks=pytest.mark.release), Wrapped], ids=["plain", "wrapped"]
+)
 def test_a_persistent_loader_gives_the_run_the_same_batches_whoever_else_reads_it(wrap, persistent):
     def batches(shared):
         loader = persistent(shuffle=True)

@@ -23,6 +23,7 @@ from tests.support.trained_runs import assert_same_parameters, estimates_of, his
 pytestmark = pytest.mark.in_process
 
 MEASURED = {"untrained_start": "measured"}
+RELEASE = pytest.mark.release
 
 
 @pytest.fixture(scope="module")
@@ -84,7 +85,7 @@ def zero_for_guessing(logits, labels):
     return noisy_loss(logits, labels) * logits.any(dim=1)
 
 
-QUIET = {"model.encoders.other": {}}
+BALANCED = {"loss.class_weights": "balanced"}
 FEATURES = gb.recipes.features().with_settings({"epochs": 2, "min_epoch_steps": 0, "blend.first_epochs": 1})
 SMALL_CPU = gb.recipes.small_cpu().with_settings({"epochs": 2, "blend.first_epochs": 1, "blend.refit_epochs": 0})
 
@@ -92,10 +93,10 @@ SMALL_CPU = gb.recipes.small_cpu().with_settings({"epochs": 2, "blend.first_epoc
 @pytest.mark.parametrize(
     ("config", "settings"),
     [
-        (SMALL_CPU, {"loss.class_weights": "balanced", "blend.holdout_share": 0.0}),
+        pytest.param(SMALL_CPU, BALANCED | {"blend.holdout_share": 0.0}, marks=RELEASE),
         (FEATURES, {"loss.label_smoothing": 0.3}),
-        (FEATURES, {"model.head_init": "regression", "loss.class_weights": "balanced"}),
-        (FEATURES, {"blend.start": "uni", "loss.label_smoothing": 0.1, "loss.class_weights": "balanced"}),
+        pytest.param(FEATURES, BALANCED | {"model.head_init": "regression"}, marks=RELEASE),
+        pytest.param(FEATURES, BALANCED | {"blend.start": "uni", "loss.label_smoothing": 0.1}, marks=RELEASE),
         (FEATURES, {"loss.callable": f"{__name__}:noisy_loss"}),
         (CONFIG, {"loss.callable": f"{__name__}:zero_for_guessing"}),
         (CONFIG, {"blend.measure": "accuracy"}),
@@ -113,6 +114,7 @@ def test_where_the_rule_does_not_fire_no_bit_changes(config, settings, wide_data
     assert UNTRAINED_LOSS not in notes_on([read_run(str(tmp_path / "former"))])
 
 
+@pytest.mark.slow
 def test_a_head_that_has_overfitted_keeps_its_start(tmp_path):
     data = write_features(tmp_path / "data", np.random.default_rng(0).integers(2, size=120))
     settings = {"blend.start": "uni", "min_epoch_steps": 60, "optim.learning_rate": 0.01, "optim.weight_decay": 0.0}
@@ -128,7 +130,7 @@ def as_version_10(directory):
         write_json(file, stored | {"settings_version": 10})
 
 
-@pytest.mark.parametrize(("method", "task"), [("online", "verb"), ("tracked", "tags")])
+@pytest.mark.parametrize(("method", "task"), [("online", "verb"), pytest.param("tracked", "tags", marks=RELEASE)])
 def test_work_that_has_begun_keeps_the_measured_start_and_warns(method, task, tmp_path):
     data = write_features(tmp_path / "data", draw_labels(task))
     options = {"seeds": [0], "out": tmp_path / "old"}
