@@ -31,6 +31,7 @@ def preprocess(
     max_error_rate: float = 0.05,
     clips_per_shard: int | None = None,
     on_change: Literal["refuse", "redo"] = "refuse",
+    erase_removed: bool = False,
     follow_links: bool = False,
     rgb: RgbSpec = RGB,
     flow: FlowSpec = FLOW,
@@ -57,6 +58,8 @@ def preprocess(
             that all cores have work until the end.
         on_change: What to do with shards that were made from other rows or features, or with other settings. redo also
             makes the clips of newer media files again.
+        erase_removed: Erase all that the dataset holds of clips that the manifest no longer has, with its former
+            annotations and its log. Work that has begun on the dataset may then be refused.
         follow_links: Read files behind links that lead out of the video root. Otherwise their clips fail.
         rgb: Frame sampling. Optical flow is computed on the same frames.
         flow: Optical flow.
@@ -73,6 +76,7 @@ def preprocess(
         "max_error_rate": max_error_rate,
         "clips_per_shard": clips_per_shard,
         "on_change": on_change,
+        "erase_removed": erase_removed,
         "limits": limits,
         "follow_links": follow_links,
     }

@@ -17,13 +17,14 @@ from gblend.pipelines.engines import Engine, open_engine
 from gblend.pipelines.job_estimate import JobEstimate, estimate_job
 from gblend.pipelines.manifest import CheckedManifest, read_manifest
 from gblend.pipelines.settings import TENSOR_EXTENSIONS, PreprocessConfig, PreprocessSummary
+from gblend.pipelines.shards.annotation_changes import find_changes
 from gblend.pipelines.shards.dataset_plan import (
     ChangedDatasetError,
     DatasetPlan,
-    find_changes,
     plan_dataset,
     remove_outdated,
 )
+from gblend.pipelines.shards.erase import describe_erasing, erase_log
 from gblend.pipelines.shards.finalize import Tally, TooManyFailuresError, finalize_dataset
 from gblend.pipelines.shards.finished_shards import is_made_of, stored_modalities
 from gblend.pipelines.shards.media_digests import write_digests
@@ -36,11 +37,15 @@ from gblend.process.machine_limits import count_cores, is_on_cluster
 from gblend.process.system import require_unix
 from gblend.schemas.features import FORMAT_VERSION, STORED_MODALITIES, FeatureSpec, FlowSpec, StoredModality
 from gblend.schemas.tables import pc
-from gblend.storage.files import Store
+from gblend.storage.files import Store, exists
 from gblend.storage.job_log import save_log
 from gblend.storage.outputs import claim_output
+from gblend.storage.patterns import is_pattern
 
 logger = logging.getLogger(PROGRESS)
+
+COPIED_BYTES_PER_S = 50e6
+"""About how fast a core copies shards in a store. It decides how many cores the job asks an autoscaler for."""
 
 
 __all__ = [
@@ -86,31 +91,44 @@ def _preprocess(
     began_s = time.monotonic()
     dataset_plan = _plan(config)
     dataset_plan.store.clear_unfinished("")
-    tally = Tally.of_kept(dataset_plan)
+    tally, only_copies = Tally.of_kept(dataset_plan), dataset_plan.only_copies
+    if config.erase_removed:
+        erase_log(dataset_plan)
     if dataset_plan.todo and not tally.has_too_many_failures(dataset_plan):
-        if dataset_plan.config.features.modalities:
-            require_unix("decoding media files")
         job_config = replace(dataset_plan.config, features=_resolve_features(dataset_plan))
+        if only_copies:  # That needs no GPU for flow.
+            job_config = replace(job_config, features=replace(job_config.features, modalities=()))
+        if job_config.features.modalities:
+            require_unix("decoding media files")
         save_log()
-        with ExitStack() as downloads, open_engine(job_config, cluster=cluster) as engine:
+        with ExitStack() as downloads, open_engine(job_config, cluster=cluster, only_copies=only_copies) as engine:
             by_gpus = engine.cpu_features != job_config.features
             if is_on_cluster() and job_config.features.wants_gpu and not by_gpus:
                 logger.info("preprocess: no GPU is known on this cluster, so CPUs compute the flow")
             estimate = (
                 None if config.media.is_table else estimate_job(dataset_plan, engine.cpu_features, downloads=downloads)
             )
-            work_s = 0.0
+            work_s = dataset_plan.copied_bytes / COPIED_BYTES_PER_S
             if estimate is not None:
-                work_s = estimate.work_s.high
+                work_s += estimate.work_s.high
                 without = ", without the flow, which GPUs compute" if by_gpus else ""
                 logger.info(f"preprocess: {estimate.text(cores=engine.count_cores(work_s))}{without}")
             _write_missing(dataset_plan, tally, job_config, engine, work_s=work_s, step=step)
     summary = finalize_dataset(dataset_plan, tally, wall_s=time.monotonic() - began_s)
-    write_digests(dataset_plan.store, dataset_plan.digests)
+    _write_final_digests(dataset_plan)
     for modality, count in summary.present.items():
         if count == 0:
             logger.warning(f"preprocess: warning: not one clip has {modality}")
     return summary
+
+
+def _write_final_digests(dataset_plan: DatasetPlan) -> None:
+    """Store the digests, and mark the files with outdated clips wherever the next job could not tell that otherwise."""
+    media, outdated = dataset_plan.media, set[str]()
+    if dataset_plan.config.on_change == "refuse":
+        has_copies = any(plan.copy is not None for plan in dataset_plan.shards)  # They are newer than all files.
+        outdated = {uri for uri in dataset_plan.outdated_files if has_copies or uri not in media.equal}
+    write_digests(dataset_plan.store, media.digests, kept=media.uncompared, outdated=outdated)
 
 
 def preview(
@@ -142,12 +160,14 @@ def preview(
 def _plan(config: PreprocessConfig) -> DatasetPlan:
     """Read the manifest, find the shards that can stay, and log what changes."""
     manifest = read_manifest(config.manifest, videos=config.videos)
-    config = _with_kind_of_files(config, manifest)
-    # A web server need not list its directories to send their files.
-    if not (config.media.is_table or (root := Store(config.videos)).is_web or root.is_directory()):
+    has_media = _has_media(config)
+    config = _with_kind_of_files(config, manifest, opens_source=has_media or not config.erase_removed)
+    if not (has_media or config.erase_removed):
         raise config.media.not_found_error()
-    dataset_plan = plan_dataset(manifest, config)
-    work = Counter(plan.work for plan in dataset_plan.shards)
+    dataset_plan = plan_dataset(manifest, config, has_media=has_media)
+    if not (has_media or dataset_plan.only_copies):
+        raise config.media.not_found_error()
+    work = Counter("copy" if plan.copy is not None else plan.work for plan in dataset_plan.shards)
     more = f", {work['extend']} to get more modalities" if work["extend"] else ""
     logger.info(
         f"preprocess: {manifest.table.num_rows} clips in {len(dataset_plan.shards)} shards, {work['keep']} already "
@@ -157,13 +177,17 @@ def _plan(config: PreprocessConfig) -> DatasetPlan:
         clips = sum(len(plan.wrong_color_rows) for plan in repairs)
         logger.info(f"preprocess: {clips} clips in {len(repairs)} shards have wrong colors, and are decoded again")
     if dataset_plan.info is not None:
-        for line in find_changes(dataset_plan.store, dataset_plan.info, manifest):
+        for line in find_changes(
+            dataset_plan.store, dataset_plan.info, manifest, with_examples=not config.erase_removed
+        ):
             logger.info(f"preprocess: {line}")
-    if files := dataset_plan.newer_media:
+    if config.erase_removed:
+        logger.warning(f"preprocess: {describe_erasing(dataset_plan)}")
+    if config.features.modalities and (files := dataset_plan.outdated_files):
         which = "these clips" if dataset_plan.features.rules.is_kept_by_redo else "all clips"
         then = f"if their contents have changed, make {which} again with --on-change redo"
         if config.on_change == "redo":
-            then = "their shards are made again"
+            then = "their clips are made again"
         logger.warning(f"preprocess: media files newer than their clips: {len(files)}, such as {files[0]}; {then}")
     if "flow" in config.features.modalities and config.features.flow.preset != dataset_plan.features.flow.preset:
         logger.info(
@@ -178,7 +202,15 @@ def _plan(config: PreprocessConfig) -> DatasetPlan:
     return dataset_plan
 
 
-def _with_kind_of_files(config: PreprocessConfig, manifest: CheckedManifest) -> PreprocessConfig:
+def _has_media(config: PreprocessConfig) -> bool:
+    """Whether the root of the media files exists. A web server need not list its directories to send their files."""
+    if not config.media.is_table:
+        return (root := Store(config.videos)).is_web or root.is_directory()
+    # The reader of a table says what is wrong with a missing one.
+    return not config.erase_removed or is_pattern(config.videos) or exists(config.videos)
+
+
+def _with_kind_of_files(config: PreprocessConfig, manifest: CheckedManifest, *, opens_source: bool) -> PreprocessConfig:
     """Return the settings without modalities to compute if the manifest names files of tensors."""
     endings = pc.utf8_lower(manifest.table["uri"])
     tensors = pc.or_(*(pc.ends_with(endings, extension) for extension in TENSOR_EXTENSIONS))
@@ -196,7 +228,7 @@ def _with_kind_of_files(config: PreprocessConfig, manifest: CheckedManifest) -> 
             "--rgb, --flow, --logmel and --waveform out"
         )
     # This opens the source, and so finds mistakes in a table before any work starts.
-    clips_per_shard = choose_shard_size(manifest.table["uri"], config)
+    clips_per_shard = choose_shard_size(manifest.table["uri"], config) if opens_source else config.clips_per_shard
     return replace(config, features=replace(config.features, modalities=()), clips_per_shard=clips_per_shard)
 
 
@@ -204,7 +236,7 @@ def _write_missing(
     dataset_plan: DatasetPlan, tally: Tally, config: PreprocessConfig, engine: Engine, *, work_s: float, step: Step
 ) -> None:
     """Write or complete shards until all are finished or too many clips have failed, and add them to the tally."""
-    manifest = dataset_plan.manifest
+    manifest, media = dataset_plan.manifest, dataset_plan.media
     remove_outdated(dataset_plan)
     known = set() if dataset_plan.info is None else {shard.name for shard in dataset_plan.info.shards}
     # The largest first, so that the job does not end with all cores waiting for one of them.
@@ -219,21 +251,30 @@ def _write_missing(
         ShardTask(
             name=plan.name,
             rows=manifest.table.take(plan.positions[plan.positions >= 0]),
-            in_dataset=plan.name in known,
-            only_grows=plan.finished is not None and not is_made_of(plan.finished, manifest, plan.positions),
+            in_dataset=plan.name in known and plan.finished is not None,
+            only_grows=plan.copy is None
+            and plan.finished is not None
+            and not is_made_of(plan.finished, manifest, plan.positions),
             wrong_color_rows=plan.wrong_color_rows,
+            copy=plan.copy,
             shared_source=shared_sources.get(plan.name, ""),
-            digests=dataset_plan.digests,
+            digests=media.digests if plan.work != "keep" or plan.decodes_all_modalities else {},
         )
         for plan in plans.values()
     )
     for number, shard in enumerate(engine.write(tasks, config, work_s=work_s)):
         if number == 0:  # A stopped job needs them as soon as it has a shard.
-            write_digests(dataset_plan.store, dataset_plan.digests, kept=set(dataset_plan.newer_media))
+            write_digests(dataset_plan.store, media.digests, kept=_files_of_outdated_rows(dataset_plan))
         tally.add(plans[shard.name], shard)
         step(sum(tally.status.values()), manifest.table.num_rows, f"{tally.status['failed']} failed")
         if tally.has_too_many_failures(dataset_plan):
             break
+
+
+def _files_of_outdated_rows(dataset_plan: DatasetPlan) -> set[str]:
+    """Return the files whose stored digests hold until the job has published its shards."""
+    media = dataset_plan.media
+    return media.uncompared | {uri for rows in media.outdated.values() for uris in rows.files.values() for uri in uris}
 
 
 def _resolve_features(dataset_plan: DatasetPlan) -> FeatureSpec:
@@ -247,7 +288,7 @@ def _resolve_features(dataset_plan: DatasetPlan) -> FeatureSpec:
     from gblend.storage.h264 import require_encoder
 
     features = dataset_plan.features
-    finished = [plan.finished for plan in dataset_plan.todo]
+    finished = [None if plan.decodes_all_modalities else plan.finished for plan in dataset_plan.todo]
 
     def is_computed(modality: StoredModality) -> bool:
         return modality in features.modalities and any(

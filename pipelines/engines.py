@@ -49,10 +49,12 @@ def uses_ray() -> bool:
 
 
 @contextmanager
-def open_engine(config: PreprocessConfig, *, cluster: Callable[[], AbstractContextManager[object]]) -> Iterator[Engine]:
+def open_engine(
+    config: PreprocessConfig, *, cluster: Callable[[], AbstractContextManager[object]], only_copies: bool = False
+) -> Iterator[Engine]:
     """Provide the engine for a job. ``cluster`` connects to a Ray cluster, and is called only if Ray is needed."""
     cores, features = count_cores(), config.features
-    if config.media.is_table:  # It is read once, by one process.
+    if config.media.is_table and not only_copies:  # It is read once, by one process.
         log_engine("preprocess", "this process")
         with LocalEngine(features, threads=1) as engine:
             yield engine

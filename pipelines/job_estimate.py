@@ -24,7 +24,7 @@ from gblend.pipelines.engines import uses_ray
 from gblend.pipelines.settings import PreprocessConfig
 from gblend.pipelines.shards.dataset_plan import DatasetPlan
 from gblend.pipelines.shards.finished_shards import audio_file, rows_hash, stored_modalities
-from gblend.pipelines.shards.plan import TYPICAL_CLIP_MS, ShardPlan, clip_lengths_ms, group_by_source
+from gblend.pipelines.shards.plan import TYPICAL_CLIP_MS, clip_lengths_ms, group_by_source
 from gblend.pipelines.shards.write_shard import write_shard
 from gblend.process.durations import duration_text
 from gblend.process.machine_limits import is_on_cluster
@@ -121,8 +121,7 @@ def estimate_job(
     if dataset_plan.features.modalities and not features.modalities:
         return None
     manifest = dataset_plan.manifest
-    positions = np.concatenate([np.zeros(0, np.int64), *map(_positions_to_decode, dataset_plan.todo)])
-    positions = positions[positions >= 0]
+    positions = np.concatenate([np.zeros(0, np.int64), *(plan.positions_to_decode for plan in dataset_plan.todo)])
     lengths_ms = clip_lengths_ms(manifest.table)
     total_ms = float(lengths_ms[positions].sum())
     if not len(positions) or (max(len(positions), total_ms / TYPICAL_CLIP_MS) < WORTH_TRYING and not always):
@@ -153,10 +152,6 @@ def estimate_job(
         problem=next(filter(None, problems), ""),
         longest_fraction=_longest_task_ms(dataset_plan, lengths_ms) / max(total_ms, 1.0),
     )
-
-
-def _positions_to_decode(plan: ShardPlan) -> Int[np.ndarray, " rows"]:
-    return plan.positions_of(plan.wrong_color_rows) if plan.work == "repair" else plan.positions
 
 
 def _longest_task_ms(dataset_plan: DatasetPlan, lengths_ms: Int[np.ndarray, " rows"]) -> int:
@@ -192,7 +187,7 @@ def _try_clip(row: pa.Table, config: PreprocessConfig, *, clips_of_source: int) 
 
 def _features_to_try(dataset_plan: DatasetPlan, features: FeatureSpec) -> FeatureSpec:
     """Return the features without modalities that all shards have already."""
-    finished = [plan.finished for plan in dataset_plan.todo]
+    finished = [None if plan.decodes_all_modalities else plan.finished for plan in dataset_plan.todo]
     stored = [() if shard is None else stored_modalities(shard.done, features) for shard in finished]
     complete = {m for m in features.modalities if all(m in present for present in stored)}
     if any(plan.wrong_color_rows for plan in dataset_plan.todo):

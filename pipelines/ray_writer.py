@@ -16,7 +16,7 @@ before frames are compressed, and uncompressed frames are too large to store.
 import json
 from collections.abc import Generator, Iterable, Iterator
 from contextlib import closing
-from dataclasses import dataclass, replace
+from dataclasses import asdict, dataclass, replace
 from itertools import chain
 from typing import Any, Literal
 
@@ -49,6 +49,7 @@ from gblend.pipelines.ray_rows import (
 )
 from gblend.pipelines.settings import PreprocessConfig
 from gblend.pipelines.shards.finished_shards import FinishedShard
+from gblend.pipelines.shards.plan import ShardCopy
 from gblend.pipelines.shards.shard_task import (
     DECODERS_PER_GPU,
     ShardError,
@@ -61,7 +62,7 @@ from gblend.process.machine_limits import can_add_nodes, cpu_limit
 from gblend.process.node_check import checked_actor, checked_task
 from gblend.schemas.features import FeatureSpec
 from gblend.schemas.layout import DONE_FILE, ShardDone
-from gblend.schemas.tables import AUDIO_URI
+from gblend.schemas.tables import AUDIO_URI, pc
 from gblend.storage.files import Store
 from gblend.storage.outputs import claim_of
 
@@ -158,6 +159,7 @@ def _to_row(source: str, tasks: Iterable[ShardTask], *, with_digests: bool) -> R
             "in_dataset": task.in_dataset,
             "only_grows": task.only_grows,
             "wrong_color_rows": list(task.wrong_color_rows),
+            "copy": json.dumps(task.copy and asdict(task.copy)),
             "digests": json.dumps(_own_digests(task) if with_digests else {}),
         }
         for task in tasks
@@ -181,7 +183,8 @@ def write_shard(row: Row, config: PreprocessConfig, attempts: Any, claim: str | 
     with hold_source(row["source"], config):
         for values in from_bytes(row["tasks"]).to_pylist():
             digests = {uri: Digest.parse(text) for uri, text in json.loads(values["digests"]).items()}
-            task = ShardTask(**{**values, "rows": from_bytes(values["rows"]), "digests": digests})
+            copy = ShardCopy(**stored) if (stored := json.loads(values["copy"])) else None
+            task = ShardTask(**{**values, "rows": from_bytes(values["rows"]), "digests": digests, "copy": copy})
             result = {"name": task.name, "ledger": b"", "done": ""}
             if error is None:
                 try:
@@ -213,8 +216,11 @@ def _require_media_still_there(task: ShardTask, config: PreprocessConfig, attemp
 
 def write_first(row: Row, config: PreprocessConfig, attempts: Any, claim: str | None) -> Iterator[Row]:
     """Write the part of the shards of a row that needs no GPU, and pass the row on."""
-    *_, last = write_shard(row, config, attempts, claim)
-    yield {**row, "error": last["error"]}
+    tasks = from_bytes(row["tasks"])
+    # The clips that a copy makes again need their flow at once, because the other clips bring theirs along.
+    own = to_bytes(tasks.filter(pc.equal(tasks["copy"], json.dumps(None))))
+    errors = [result["error"] for result in write_shard({**row, "tasks": own}, config, attempts, claim)]
+    yield {**row, "error": errors[-1] if errors else None}
 
 
 class AddFlow:

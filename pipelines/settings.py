@@ -39,6 +39,8 @@ class PreprocessConfig:
     of features follow from their size."""
     on_change: Literal["refuse", "redo"] = "refuse"
     """Whether to refuse or replace finished shards that were made from other rows or with other settings."""
+    erase_removed: bool = False
+    """Whether to erase all that the dataset holds of clips that the manifest no longer has."""
     limits: DecodeLimits = field(default_factory=DecodeLimits)
     """Limits on size, length, time and memory for each clip."""
     follow_links: bool = False

@@ -23,6 +23,9 @@ DATASET_INDEX_COLUMNS = (
 
 DATASET_INDEX_SCHEMA = pa.schema(arrow_fields(DATASET_INDEX_COLUMNS))
 
+ORIGIN_COLUMN = "origin_sha256"
+"""Further column if shards are copies: `gblend.schemas.shard_specs.origin_of` each file."""
+
 BLOCK_BYTES = 8192
 """Bytes that share a checksum. Checksums then take 0.05 % of a file, and a request reads one block more on average."""
 

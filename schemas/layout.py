@@ -108,7 +108,7 @@ class ShardEntry:
     name: str
     """Directory of the shard, relative to the dataset."""
     clips: int
-    """Number of stored clips."""
+    """Number of rows, also those of removed clips (`gblend.storage.rows_in_use`)."""
 
 
 @dataclass(frozen=True, kw_only=True, slots=True)
@@ -129,6 +129,8 @@ class DatasetInfo:
     """Versions of the libraries that decoded the clips; several if shards differ."""
     columns: dict[str, TensorSpec] = field(default_factory=dict)
     """Your own and embedded modalities."""
+    columns_in_use: bool = False
+    """Whether embeddings and features are described without removed clips. If not, readers compute that."""
     partial_columns: tuple[str, ...] = ()
     """Modalities that `gblend column` was extending when it was stopped. Running it again completes them."""
     annotations: str = ""
@@ -152,7 +154,7 @@ class DatasetInfo:
         values = {**asdict(self), "features": self.features.without_paths().to_json()}
         values["columns"] = {name: spec.to_json() for name, spec in self.columns.items()}
         of_splits = ("drawn_splits", "split_tables", "split_warnings")
-        for name in ("columns", "partial_columns", "annotations", "index", *of_splits):
+        for name in ("columns", "columns_in_use", "partial_columns", "annotations", "index", *of_splits):
             if not values[name]:
                 del values[name]
         if self.wrong_color_clips is None:
@@ -185,6 +187,7 @@ class DatasetInfo:
                 present=values["present"],
                 versions=values["versions"],
                 columns={name: TensorSpec.from_json(spec) for name, spec in values.get("columns", {}).items()},
+                columns_in_use=bool(values.get("columns_in_use")),
                 partial_columns=tuple(values.get("partial_columns", ())),
                 annotations=require_annotations_name(values.get("annotations", "")),
                 index=str(values.get("index", "")),

@@ -25,6 +25,7 @@ from gblend.automl.score import model_scores, with_checks
 from gblend.automl.settings import read_settings, started_settings, update_settings
 from gblend.config import TrainConfig
 from gblend.data.clip_contents import MutedClips
+from gblend.data.clip_index import added_modalities
 from gblend.data.embedding_options import Device
 from gblend.data.run_data import RunData, load_run_data
 from gblend.embedding.presets import PRESETS, Preset, choose_encoders, with_options
@@ -216,7 +217,8 @@ class _Training:
 
 def _prepare(dataset: Dataset, *, data: str, out: str, measure_by: MeasureBy, encoders: Preset) -> _Training:
     """Discard outdated runs, and choose the settings."""
-    config = replace(features(), measure_by=measure_by)
+    # Begun work would keep its modalities, and this model is to read those that the user has added since, too.
+    config = replace(features(), measure_by=measure_by, modalities=added_modalities(read_dataset_info(dataset.path)))
     flags = [] if measure_by == "auto" else ["--measure-by", measure_by]
     resolved = resolve_config(replace(config, missing="zero"), data=dataset.path, out=f"{absolute(out)}/{FINAL}")
     clips, reads = load_run_data(dataset.path, resolved), {by.reads for by in encoders.values()}

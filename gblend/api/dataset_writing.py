@@ -4,15 +4,15 @@ import logging
 import shlex
 import tempfile
 from collections.abc import Iterator
-from contextlib import contextmanager
+from contextlib import contextmanager, suppress
 from dataclasses import asdict
 from functools import partial
 from typing import Any
 
 from gblend.api.manifest import Manifest
-from gblend.data.clip_texts import have_texts_changed
+from gblend.data.clip_texts import has_transcript, have_texts_changed, read_transcripts
 from gblend.data.dataset_summary import leaked_labels, noted_clips, summarize_dataset
-from gblend.data.embedding_source import EmbeddingSource, read_embedding_sources
+from gblend.data.embedding_source import EmbeddingSource, SpeechSource, read_embedding_sources
 from gblend.data.wrong_color_notes import wrong_color_notes
 from gblend.errors import InputError
 from gblend.pipelines.dataset import (
@@ -23,8 +23,9 @@ from gblend.pipelines.dataset import (
 from gblend.pipelines.manifest import write_manifest
 from gblend.process.logs import SUMMARY
 from gblend.process.progress import progress
-from gblend.storage.dataset_files import find_dataset_info
+from gblend.storage.dataset_files import find_dataset_info, read_dataset_info
 from gblend.storage.paths import PathLike, absolute
+from gblend.storage.rows_in_use import count_removed, removed_note
 from gblend.workers.session import connect
 
 logger = logging.getLogger(__name__)
@@ -32,7 +33,7 @@ logger = logging.getLogger(__name__)
 
 def write_dataset(manifest: Manifest | PathLike, *, out: str, **settings: Any) -> dict[str, Any]:
     """Write a dataset, and return `gblend.Dataset.counts`. ``settings`` are other fields of `PreprocessConfig`."""
-    embedded = _embedding_sources(out)
+    embedded, transcripts = _embedding_sources(out), _transcripts(out)
     with _manifest_file(manifest) as file, progress("preprocess", "clips") as bar:
         summary = make_dataset(
             PreprocessConfig(manifest=file, out=out, **settings),
@@ -40,6 +41,7 @@ def write_dataset(manifest: Manifest | PathLike, *, out: str, **settings: Any) -
             cluster=partial(connect, uses_ray_data=True),
         )
     _log_summary(summary, embedded)
+    _log_transcripts(out, transcripts)
     return {name: value for name, value in asdict(summary).items() if name != "out"}
 
 
@@ -75,6 +77,8 @@ def _log_summary(summary: PreprocessSummary, embedded: dict[str, EmbeddingSource
     if info is not None:
         for note in wrong_color_notes(summary.out, info, info.stored_modalities):
             logger.warning(f"Note: {note}")
+        if removed := count_removed(info):
+            logger.info(removed_note(removed))
     for name in summary.lost_columns:
         clips = "the new clips" if name in summary.incomplete_columns else "all clips"
         command = f"gblend column --data {shlex.quote(summary.out)} --name {name} --values FILE"
@@ -88,6 +92,22 @@ def _log_summary(summary: PreprocessSummary, embedded: dict[str, EmbeddingSource
                 logger.info(f"clips with a new {source.column} lack {name}: run `{command}`")
         elif count < summary.present.get(source.reads, summary.ok):
             logger.info(f"{'the new clips' if count else 'all clips'} lack {name}: run `{command}`")
+
+
+def _log_transcripts(data: str, before: dict[str, SpeechSource]) -> None:
+    """Log how to complete the transcripts that a dataset had before the job."""
+    for name, source in before.items():
+        if not has_transcript(data, read_dataset_info(data), name):
+            logger.info(f"clips lack the transcript {name}: run `{source.transcribe_command(data=data, name=name)}`")
+
+
+def _transcripts(data: str) -> dict[str, SpeechSource]:
+    info = find_dataset_info(data)
+    if info is None or "waveform" not in info.features.modalities:
+        return {}
+    with suppress(InputError):  # The job makes a shard with a damaged done.json again.
+        return read_transcripts(data, info)
+    return {}
 
 
 def _form_text(shape: tuple[int, ...]) -> str:

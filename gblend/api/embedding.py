@@ -33,6 +33,7 @@ from gblend.storage.dataset_files import read_dataset_info
 from gblend.storage.job_log import save_log
 from gblend.storage.outputs import claim_output
 from gblend.storage.paths import absolute, path_text
+from gblend.storage.rows_in_use import rows_in_use
 from gblend.workers.session import connect
 
 logger = logging.getLogger(__name__)
@@ -129,7 +130,7 @@ def on_devices(
             if isinstance(config, EmbedConfig):  # A GPU is faster than one core can decode, so every core decodes.
                 config, threads = replace(config, threads=count_cores()), 1
         elif isinstance(config, EmbedConfig):
-            shard_clips = [shard.clips for shard in read_dataset_info(config.data).shards]
+            shard_clips = [len(used.rows) for used in rows_in_use(config.data, read_dataset_info(config.data)).values()]
             if suits_shard_threads(config, shard_clips, threads=threads):
                 here = partial(embed_in_threads, threads=threads)
                 config, threads = with_divided_batch(config, threads=threads), 1

@@ -40,6 +40,7 @@ def preprocess(
     max_error_rate: float = 0.05,
     clips_per_shard: int | None = None,
     on_change: Literal["refuse", "redo"] = "refuse",
+    erase_removed: bool = False,
     follow_links: bool = False,
     max_cpus: int | None = None,
 ) -> Dataset:
@@ -60,6 +61,8 @@ def preprocess(
         max_error_rate: `JobError` is raised if a larger fraction of the clips fails.
         clips_per_shard: Most clips per shard, the unit of work and of resuming. Default: chosen for the manifest.
         on_change: What to do with shards that were made from other rows or with other settings.
+        erase_removed: Erase all that the dataset holds of clips that the manifest no longer has. Otherwise they stay
+            stored, and can return without decoding.
         follow_links: Read files behind links that lead out of ``videos``. Otherwise their clips fail.
         max_cpus: Most CPUs to take, of this machine or of a cluster. Default: all.
     """
@@ -78,6 +81,7 @@ def preprocess(
             max_error_rate=max_error_rate,
             clips_per_shard=clips_per_shard,
             on_change=on_change,
+            erase_removed=erase_removed,
             limits=limits,
             follow_links=follow_links,
         )

@@ -13,10 +13,11 @@ from gblend.config import BlendConfig, ComputeConfig, TrainConfig
 from gblend.config.custom_code import name_of, require_importable
 from gblend.config.origins import TracedConfig
 from gblend.config.settings import flatten_settings
-from gblend.data.run_data import HOLDOUT_SPLIT, load_run_data, without_test
+from gblend.data.run_data import HOLDOUT_SPLIT, load_run_data, pinned, without_test
 from gblend.errors import InputError
 from gblend.methods import Equal, Online
 from gblend.recipes import ChangedRecipe, Recipe, load_recipe, recipe_to_tune, stored_recipe
+from gblend.runs.identity.dataset_location import DatasetLocation
 from gblend.runs.identity.starting_weights import describe_weights
 from gblend.runs.plan import Plan, make_plan
 from gblend.schemas import Task
@@ -182,7 +183,7 @@ def prepare_search(checked: CheckedRequest, *, is_dry_run: bool) -> PreparedSear
     points = draw_points(search, options)
     identity = identifying_settings(search, options)
     require_not_drawn(replace(search, recipe=checked.config()), points, recipe=checked.config.recipe)
-    require_same_search(out, identity, search.checksums)
+    require_same_search(out, identity, search.location)
     begun = load_trials(out)
     outdated = require_same_trials(search, options, points, begun)
     kept = {trial.number for trial in begun if trial not in outdated}
@@ -259,12 +260,11 @@ def open_search(
         modalities=loaded.modalities,
         heads=head_names(loaded.tasks, (*loaded.modalities, FUSED)),
         out=out,
-        # Labels may be corrected during the search, and all trials and the final runs need the same ones.
-        recipe=replace(config, annotations_file=loaded.annotations_file),
+        recipe=pinned(config, loaded),
         space=space,
         seed=seed,
         compute=compute,
-        checksums=loaded.checksums,
+        location=DatasetLocation.of(data, loaded),
         first_data=begun.data if begun else "",
         first_micro_batches=begun and begun.micro_batches,
         defaults=defaults,

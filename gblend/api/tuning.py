@@ -185,14 +185,14 @@ def run_trials(prepared: PreparedSearch, budget: Budget) -> list[Trial]:
         discard_trial(trial, shared=f"{search.out}/{SHARED_DIRECTORY}")
     ended = [trial for trial in load_trials(search.out) if trial.state != "failed"]
     if budget.is_over or not count_unfinished(ended, options.samples):
-        write_search(search.out, prepared.identity, search.checksums)
+        write_search(search.out, prepared.identity, search.location)
         return collect_trials(search.out)
     refuse_ray_client("Ray Tune beside the driver")  # The callback holds the queue of this process.
     search = replace(search, compute=prepared.resources())
     with connect():
         require_room(search.compute, spread=False)
         options = with_parallel_trials(options, search.compute, prepared.plan, asked=prepared.max_concurrent)
-        write_search(search.out, prepared.identity, search.checksums)  # Not before it is known that this one can run.
+        write_search(search.out, prepared.identity, search.location)  # Not before it is known that this one can run.
         save_log()
         open_group(search.compute.log, search.out)
         log_engine("tune", f"Ray Tune, and {ray_engine(search.compute)}")

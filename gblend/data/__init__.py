@@ -3,6 +3,7 @@
 The path of one clip from its shard to a batch:
 
     run_data.py                     `load_run_data` makes a dataset of T, V and each other split
+      run_source.py                 opens the dataset as the run's work began with it
       run_clips.py                  opens the splits and holds V out of train, once for all processes of a machine
         split.py                    which clips a split has, with labels and modalities (clip_index.py reads them)
     batches.py                      which clips are a batch, in this epoch and on this worker

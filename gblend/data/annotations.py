@@ -15,11 +15,19 @@ from gblend.errors import InputError
 from gblend.holdout import Label
 from gblend.schemas import DatasetInfo
 from gblend.schemas.checks import require_columns
-from gblend.schemas.layout import require_annotations_name
+from gblend.schemas.layout import CLIPS_FILE, require_annotations_name
 from gblend.schemas.tables import SPLITS, annotations_schema, ledger_of, own_columns, pc
 from gblend.schemas.task import decode_tasks
-from gblend.storage.dataset_files import HINT, find_dataset_info, read_annotations_table, read_ledger
-from gblend.storage.files import exists
+from gblend.storage.dataset_files import (
+    HINT,
+    find_dataset_info,
+    read_annotations_table,
+    read_dataset_info,
+    read_ledger,
+    read_shard_table,
+)
+from gblend.storage.files import Store, exists
+from gblend.storage.shard_files import ShardFiles
 
 _read_table = lru_cache(maxsize=1)(read_annotations_table)
 """Its name has a checksum, so the file never changes."""
@@ -74,17 +82,54 @@ def with_annotations(data: str, info: DatasetInfo, file: str) -> DatasetInfo:
     if file == info.annotations:
         return info
     if not exists(f"{data.rstrip('/')}/{require_annotations_name(file)}"):
-        raise InputError(f"{data} has no {file}; name another --annotations-file, or leave it out")
+        raise InputError(
+            f"{data} has no {file}; if the dataset has changed since this job began, run the job again, and otherwise "
+            "name another --annotations-file, or leave it out"
+        )
     table = _read_table(data, file)
     counts: dict[str, dict[str, int]] = {}
     for (split, status), count in Counter(zip(*table.select(["split", "ledger.status"]), strict=True)).items():
         counts.setdefault(split.as_py(), {})[status.as_py()] = count
     used = set(table["ledger.shard"].drop_null().to_pylist())
     shards = tuple(shard for shard in info.shards if shard.name in used)
-    if len(shards) < len(used):
-        raise InputError(f"{data} does not have the clips of {file} any more; train on the current annotations")
+    if len(shards) < len(used) or not _has_stored_clips(data, file, info.annotations, info.index):
+        raise InputError(
+            f"the dataset {data} has changed, and does not have the clips of {file} any more; train on the current "
+            "annotations"
+        )
     tasks = decode_tasks(table.schema.metadata, what=file)
-    return replace(info, annotations=file, tasks=tasks, counts=counts, shards=shards, present={})
+    return replace(info, annotations=file, tasks=tasks, counts=counts, shards=shards, present={}, columns_in_use=False)
+
+
+def is_usable_table(data: str, file: str) -> bool:
+    """Whether a dataset can still be read with this table of annotations."""
+    try:
+        with_annotations(data, read_dataset_info(data), file)
+    except InputError:
+        return False
+    return True
+
+
+IDENTITY = ["clip_id", "uri", "start_s", "end_s"]
+"""Columns by which a row of the annotations and a row of ``clips.arrow`` are the same clip."""
+
+
+@lru_cache(maxsize=8)
+def _has_stored_clips(data: str, file: str, present_file: str, index: str) -> bool:
+    """Whether the rows that a former table names still hold its clips. ``index`` changes with the shards."""
+    columns = [*IDENTITY, "ledger.status", "ledger.shard", "ledger.row"]
+    former = rows_by_shard(_read_table(data, file).select(columns))
+    present = rows_by_shard(read_annotations_table(data, present_file, columns=columns)) if present_file else {}
+
+    def holds(shard: str) -> bool:
+        rows = former[shard]["ledger.row"]
+        stored = read_shard_table(Store(data), shard, CLIPS_FILE)
+        if pc.max(rows).as_py() >= stored.num_rows:
+            return False
+        return all(stored[name].take(rows).equals(former[shard][name]) for name in IDENTITY)
+
+    changed = [shard for shard, rows in former.items() if shard not in present or not rows.equals(present[shard])]
+    return all(ShardFiles(data).map(holds, changed))
 
 
 @dataclass(frozen=True, kw_only=True, slots=True)

@@ -122,6 +122,11 @@ def resolve_modalities(
     return tuple(name for name in stored if name in requested)
 
 
+def added_modalities(info: DatasetInfo) -> tuple[str, ...]:
+    """Return the embeddings, features and columns that some clip in use has."""
+    return tuple(name for name in resolve_modalities(info, ()) if name in info.columns)
+
+
 def read_index(
     data: str | ShardFiles, info: DatasetInfo, split: str, modalities: tuple[str, ...], *, fold: str = ""
 ) -> ClipIndex:
@@ -164,6 +169,9 @@ def _from_annotations(files: ShardFiles, info: DatasetInfo, split: str, columns:
         info.require_split(split)
     rows = table["ledger.row"].fill_null(0).to_numpy().astype(np.int64)
     chosen = chosen[np.lexsort((rows[chosen], shards[chosen]))]
+    if ((np.diff(shards[chosen]) == 0) & (np.diff(rows[chosen]) == 0)).any():
+        # Releases up to 0.15.0 wrote that for shards that were copied from another dataset.
+        raise InputError(f"{files.data}/{info.annotations} names one row of a shard for several clips; {HINT}")
     table = table.select(columns).take(chosen)
     _check_labels(table, info.tasks, f"{files.data}/{info.annotations}")
     return table, shards[chosen], rows[chosen]

@@ -5,12 +5,12 @@ import statistics
 from collections.abc import Collection
 
 from gblend.config import InputConfig
-from gblend.data.annotations import rows_by_shard
 from gblend.schemas import DatasetInfo, FeatureSpec
 from gblend.schemas.features import STORED_MODALITIES
 from gblend.schemas.layout import CLIPS_FILE
-from gblend.storage.dataset_files import read_annotations_table, read_dataset_info, read_shard_table
+from gblend.storage.dataset_files import read_dataset_info, read_shard_table
 from gblend.storage.files import Store
+from gblend.storage.rows_in_use import rows_in_use
 
 MIN_FILLED_FRACTION = 2 / 3
 """A clip that fills less of the window is much shorter than it."""
@@ -20,13 +20,10 @@ SHARDS_FOR_MEDIAN = 16
 
 def sample_lengths_s(data: str, info: DatasetInfo, *, max_shards: int) -> list[float]:
     """Return the lengths of the manifest's clips in shards that are spread evenly over a dataset."""
-    rows = {shard.name: list(range(shard.clips)) for shard in info.shards if shard.clips}
-    if info.annotations:  # A shard keeps the clips that were removed from the manifest.
-        ledger = read_annotations_table(data, info.annotations, columns=["ledger.status", "ledger.shard", "ledger.row"])
-        listed = rows_by_shard(ledger)
-        rows = {shard: listed[shard]["ledger.row"] for shard in rows if shard in listed}
-    chosen = list(rows)[:: math.ceil(len(rows) / max_shards)]
-    tables = (read_shard_table(Store(data), shard, CLIPS_FILE).take(rows[shard]) for shard in chosen)
+    used = rows_in_use(data, info)
+    shards = [shard.name for shard in info.shards if shard.name in used]
+    chosen = shards[:: math.ceil(len(shards) / max_shards)]
+    tables = (read_shard_table(Store(data), shard, CLIPS_FILE).take(used[shard].rows) for shard in chosen)
     return [length_s for table in tables for length_s in table["duration_s"].to_pylist()]
 
 

@@ -5,7 +5,9 @@ file with `TEXT_FIELDS`.
 """
 
 import re
+from collections.abc import Iterable, Mapping
 from dataclasses import dataclass
+from typing import Any
 
 import pyarrow as pa
 
@@ -16,18 +18,14 @@ from gblend.errors import InputError
 from gblend.schemas import DatasetInfo
 from gblend.schemas.features import fingerprint_of
 from gblend.schemas.layout import ShardDone, feature_file
+from gblend.schemas.shard_specs import SPEECH_KEY, TEXT_DIGESTS_KEY, TEXTS_KEY, skipped_rows
 from gblend.schemas.tables import pc
 from gblend.storage.dataset_files import read_done
 from gblend.storage.files import Store
+from gblend.storage.rows_in_use import rows_in_use, used_rows
 
 Texts = list[str | None]
-"""The text of every clip of a shard, in order. None: the clip has none, or the dataset does not use it."""
-
-TEXTS_KEY = "texts_sha256"
-"""Key in the description of a shard's features: the checksum of the texts that they were made of."""
-
-SPEECH_KEY = "speech"
-"""Key in the description of a text: the `SpeechSource`."""
+"""The text of every clip of a shard, in order. None: the clip has none. A removed clip may keep its transcript."""
 
 TEXT_FIELDS = (pa.field("start_s", pa.float64()), pa.field("end_s", pa.float64()), pa.field("text", pa.string()))
 """What a phrase has. A clip without audio has no list of phrases, and one in which nobody speaks an empty one."""
@@ -49,13 +47,14 @@ class ClipTexts:
         self.speech: SpeechSource | None = None
         """The recognizer that wrote the text; None if it came with the clips."""
         self._store, self._column = Store(data), column
+        self._data, self._info = data, info
         self._clips = {shard.name: shard.clips for shard in info.shards}
         own = read_own_columns(data, info).schema
         texts = [field.name for field in own if pa.types.is_string(field.type) or pa.types.is_large_string(field.type)]
         if column in texts:
             self._rows = rows_by_shard(read_annotations(data, info))
             return
-        heard = _heard_in(self._store, info.shards[0].name)
+        heard = read_transcripts(data, info)
         if column not in heard:
             kind = f"holds {own.field(column).type}" if column in own.names else "does not exist"
             raise InputError(
@@ -76,13 +75,22 @@ class ClipTexts:
                 texts[row] = text if text and not text.isspace() else None
         return texts
 
-    def _transcript_of(self, shard: str) -> Texts:
-        heard = _heard_in(self._store, shard).get(self._column)
-        if heard is None or self.speech is None or not heard.hears_same(self.speech):
+    def require(self, shard: str) -> None:
+        """Raise `InputError` unless the recognizer has transcribed all clips in use of a shard."""
+        done = read_done(self._store, shard)
+        heard = None if done is None else speech_sources(done).get(self._column)
+        used = used_rows(self._data, self._info, shard)
+        is_whole = done is not None and set(skipped_rows(done, self._column)).isdisjoint(used)
+        if heard is None or self.speech is None or not (is_whole and heard.hears_same(self.speech)):
             raise InputError(
                 f"{self._store.url} has {self._column} for some clips only; run `gblend transcribe --name "
                 f"{self._column}` again first"
             )
+
+    def _transcript_of(self, shard: str) -> Texts:
+        if shard not in rows_in_use(self._data, self._info):
+            return [None] * self._clips[shard]
+        self.require(shard)
         phrases = pa.ipc.open_file(self._store.read(f"{shard}/{feature_file(self._column)}")).read_all()["text"]
         return [None if transcript is None else " ".join(transcript) for transcript in phrases.to_pylist()]
 
@@ -92,21 +100,51 @@ def speech_sources(done: ShardDone) -> dict[str, SpeechSource]:
     return {name: SpeechSource.from_json(spec[SPEECH_KEY]) for name, spec in done.specs.items() if SPEECH_KEY in spec}
 
 
-def _heard_in(store: Store, shard: str) -> dict[str, SpeechSource]:
-    """Return the `speech_sources` of a shard. Readers need only its other files, so a copy may lack ``done.json``."""
-    done = read_done(store, shard)
+def read_transcripts(data: str, info: DatasetInfo) -> dict[str, SpeechSource]:
+    """Return the `speech_sources` of the first shard. A copy for readers may lack its ``done.json``."""
+    done = read_done(Store(data), info.shards[0].name)
     return {} if done is None else speech_sources(done)
+
+
+def has_transcript(data: str, info: DatasetInfo, name: str) -> bool:
+    """Whether all clips in use were transcribed."""
+    try:
+        texts = ClipTexts(data, info, name)
+        for shard in rows_in_use(data, info):
+            texts.require(shard)
+    except InputError:
+        return False
+    return True
+
+
+def describe_texts(texts: Texts) -> dict[str, Any]:
+    """Return what ``done.json`` says of the texts that an embedding was made of."""
+    return {TEXTS_KEY: fingerprint_of(texts), TEXT_DIGESTS_KEY: [_digest(text) for text in texts]}
+
+
+def is_made_of_texts(spec: Mapping[str, Any], texts: Texts, rows: Iterable[int]) -> bool:
+    """Whether some rows of an embedding were made of these texts."""
+    if TEXT_DIGESTS_KEY not in spec:
+        return spec.get(TEXTS_KEY) == fingerprint_of(texts)
+    return all(spec[TEXT_DIGESTS_KEY][row] == _digest(texts[row]) for row in rows)
+
+
+def _digest(text: str | None) -> str:
+    return "" if text is None else fingerprint_of(text)[:12]
 
 
 def have_texts_changed(data: str, info: DatasetInfo, column: str, *, modality: str) -> bool:
     """Whether clips have other texts than a modality was made of, or none yet, or the column is gone."""
-    done = {shard.name: read_done(Store(data), shard.name) for shard in info.shards}
+
+    def is_current(shard: str, rows: list[int]) -> bool:
+        done = read_done(Store(data), shard)
+        if done is None or not set(skipped_rows(done, modality)).isdisjoint(rows):
+            return False
+        return is_made_of_texts(done.specs.get(modality, {}), texts.of(shard), rows)
+
     try:
         texts = ClipTexts(data, info, column)
-        return any(
-            each is None or each.specs.get(modality, {}).get(TEXTS_KEY) != fingerprint_of(texts.of(shard))
-            for shard, each in done.items()
-        )
+        return not all(is_current(shard, used.rows.tolist()) for shard, used in rows_in_use(data, info).items())
     except ValueError:
         return True
 
@@ -135,7 +173,7 @@ def summarize_texts(data: str, info: DatasetInfo) -> tuple[TextSummary, ...]:
     """Summarise what was transcribed, what modalities are made of, and the user's columns of sentences."""
     if not info.shards:
         return ()
-    own, heard = read_own_columns(data, info), _heard_in(Store(data), info.shards[0].name)
+    own, heard = read_own_columns(data, info), read_transcripts(data, info)
     encoded = {source.column for source in read_embedding_sources(data, info).values()}
     names = [name for name in own.column_names if name in encoded or _has_sentences(own[name])]
     clips = {split: open_split(data, info, split, (), missing="keep", unlabelled="keep").clips for split in info.splits}

@@ -20,6 +20,7 @@ from gblend.schemas.features import FORMAT_VERSION
 from gblend.schemas.heads import tasks_by_key
 from gblend.schemas.tables import pc
 from gblend.storage.dataset_files import read_dataset_info
+from gblend.storage.tensor_specs import with_columns_in_use
 from gblend.storage.upgrades import notes_by_row
 
 STATUSES = ("ok", "failed", "skipped")
@@ -89,7 +90,7 @@ class DatasetCounts:
 
 def summarize_dataset(data: str, *, with_texts: bool = False) -> DatasetCounts:
     """Summarise ``dataset.json`` and the ledger, if there is one. ``with_texts`` reads every shard for its texts."""
-    info = read_dataset_info(data)
+    info = with_columns_in_use(data, read_dataset_info(data))
     specs = info.features.to_json()
     ledger = current_ledger(data, info)
     order = [*SPLITS, *sorted(set(info.counts) - set(SPLITS))]

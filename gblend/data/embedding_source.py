@@ -11,6 +11,7 @@ from typing import Any, Literal, Self
 from gblend.data.embedding_options import DEFAULT_OPTIONS, EmbeddingOptions
 from gblend.schemas import DatasetInfo
 from gblend.schemas.features import FeatureSpec, StoredModality
+from gblend.schemas.shard_specs import modality_of_source
 from gblend.schemas.upgrades import is_same_model
 from gblend.storage.dataset_files import read_done
 from gblend.storage.files import Store
@@ -52,6 +53,13 @@ class SpeechSource:
     def is_same(self, other: Self) -> bool:
         """Whether both give the same result for a clip."""
         return self.hears_same(other)
+
+    def transcribe_command(self, *, data: str, name: str) -> str:
+        """Return the command that makes the same transcript for all clips of a dataset."""
+        language = ["--language", self.language] if self.language else []
+        return shlex.join(
+            ["gblend", "transcribe", "--data", data, "--name", name, "--model", self.recogniser, *language]
+        )
 
     def hears_same(self, other: "SpeechSource") -> bool:
         """Whether both write the same text. Weights may lie in another folder."""
@@ -119,9 +127,7 @@ class EmbeddingSource(SpeechSource):
     @property
     def reads(self) -> StoredModality | Literal["text"]:
         """The stored modality that the encoder reads; ``text`` for a column of the user's table."""
-        if self.recogniser:
-            return "waveform"
-        return "text" if self.column else self.extracts_from or self.modality or modality_read_by(self.encoder)
+        return modality_of_source(asdict(self)) or "text"
 
     def features_read(self, stored: FeatureSpec) -> FeatureSpec:
         """Return how clips are decoded for the encoder, given the features of its dataset."""
@@ -138,9 +144,7 @@ class EmbeddingSource(SpeechSource):
         embed = self.embed_command(data=data, name=name)
         if not self.recogniser:
             return embed
-        language = ["--language", self.language] if self.language else []
-        heard = ["--data", data, "--name", self.column, "--model", self.recogniser, *language]
-        return f"{shlex.join(['gblend', 'transcribe', *heard])} && {embed}"
+        return f"{self.transcribe_command(data=data, name=self.column)} && {embed}"
 
     def is_same(self, other: Self) -> bool:
         """Whether both make the same features of a clip. Weights may lie in another folder, and text elsewhere.
@@ -166,15 +170,6 @@ class EmbeddingSource(SpeechSource):
 def _differ(code_sha256: str, other: str) -> bool:
     """Whether two checksums of custom code show an edit, which takes both of them."""
     return bool(code_sha256 and other) and code_sha256 != other
-
-
-def modality_read_by(encoder: str) -> StoredModality:
-    """Return the stored modality that the encoders of a library usually read. transformers also has some of images.
-
-    >>> modality_read_by("transformers:openai/whisper-tiny"), modality_read_by("timm:resnet18.a1_in1k")
-    ('waveform', 'rgb')
-    """
-    return "waveform" if encoder.startswith(("transformers:", "torchaudio:")) else "rgb"
 
 
 def read_embedding_sources(data: str, info: DatasetInfo) -> dict[str, EmbeddingSource]:

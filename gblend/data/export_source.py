@@ -85,6 +85,7 @@ class ExportSource:
         self.info = read_dataset_info(data)
         self.modalities = resolve_modalities(self.info, modalities, readers="all")
         self._files = ShardFiles(data, ShardCache(limit_bytes=int(ComputeConfig().cache_gib * GIB)))
+        self._files.expect(self.info, self.modalities, [shard.name for shard in self.info.shards if shard.clips])
         self._reader = ClipReader(self._files, self.info, self.modalities)
         self.splits = {}
         """The clips of each split, sorted by shard."""

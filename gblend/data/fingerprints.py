@@ -7,36 +7,72 @@ the whole lists. They are made piece by piece, because the lists of two million 
 import hashlib
 import json
 from collections.abc import Iterable, Iterator, Mapping, Sequence
-from typing import Literal
+from dataclasses import dataclass
+from itertools import chain
+from typing import Any, Literal
 
 import pyarrow as pa
 
 from gblend.data.clip_index import ClipIndex
 from gblend.data.text_column import CHUNK_ROWS, chunks_of
 from gblend.schemas import FeatureSpec, Task, TensorSpec
+from gblend.schemas.features import fingerprint_of
+from gblend.schemas.tables import AUDIO_URI, FRAME_RATE, pc
 from gblend.schemas.task import class_names
 
 
-def fingerprint(
-    features: FeatureSpec,
+@dataclass(frozen=True, kw_only=True, slots=True)
+class ClipsIdentity:
+    """Hashes of what `fingerprints` do not cover of the clips of a run."""
+
+    classes: str
+    sources: str
+    """Of their files and spans; empty for a dataset without a table of annotations."""
+    contents: Mapping[str, str]
+    """By modality, of the shards that hold them (`gblend.storage.shard_files.ShardFiles.modality_checksums`)."""
+
+
+def fingerprints(
+    features: Sequence[FeatureSpec],
     indexes: Sequence[ClipIndex],
     *,
     columns: Mapping[str, TensorSpec] | None = None,
     holdout_limit: int = 0,
-) -> str:
-    """Return the SHA-256 of the feature specs, the custom columns, and the ids, labels and groups of all clips.
+) -> list[str]:
+    """Return the SHA-256 of each feature spec with the custom columns, and the ids, labels and groups of all clips.
 
     ``holdout_limit`` is the limit on the clips of V if it has made V smaller, and otherwise 0.
     """
-    digest = hashlib.sha256(json.dumps([features.format_version, features.to_json()], sort_keys=True).encode())
-    for index in indexes:
-        for piece in _index_json(index):
-            digest.update(piece.encode())
+    texts = (json.dumps([each.format_version, each.to_json()], sort_keys=True) for each in features)
+    digests, ends = [hashlib.sha256(text.encode()) for text in texts], []
     if columns:
-        digest.update(json.dumps({name: spec.describe() for name, spec in columns.items()}, sort_keys=True).encode())
+        ends.append(json.dumps({name: spec.describe() for name, spec in columns.items()}, sort_keys=True))
     if holdout_limit:
-        digest.update(json.dumps({"holdout_limit": holdout_limit}).encode())
-    return digest.hexdigest()
+        ends.append(json.dumps({"holdout_limit": holdout_limit}))
+    for piece in chain(*map(_index_json, indexes), ends):
+        for digest in digests:
+            digest.update(piece.encode())
+    return [digest.hexdigest() for digest in digests]
+
+
+def classes_fingerprint(tasks: Sequence[Task]) -> str:
+    """Return a short hash of the class names."""
+    return fingerprint_of([task.classes for task in tasks])[:16]
+
+
+def sources_fingerprint(annotations: pa.Table, clip_ids: Any) -> str:
+    """Return a short hash of the files and spans of some clips. Paths are below the video root, so that may move."""
+    rows, digest = pc.index_in(clip_ids, value_set=annotations["clip_id"]), hashlib.sha256()
+    for name in ("uri", "start_s", "end_s", AUDIO_URI, FRAME_RATE):
+        if name not in annotations.column_names or (column := annotations[name].take(rows)).null_count == len(column):
+            continue
+        digest.update(name.encode())
+        if pa.types.is_floating(column.type):
+            digest.update(column.fill_null(-1.0).to_numpy().astype("<f8").tobytes())
+        else:
+            for chunk in chunks_of(column.fill_null("")):
+                digest.update("\0".join(chunk).encode())
+    return digest.hexdigest()[:16]
 
 
 def annotations_fingerprint(

@@ -13,11 +13,13 @@ import pyarrow as pa
 from jaxtyping import Bool, Int
 
 from gblend.config import BlendConfig, TrainConfig
-from gblend.data.clip_index import ClipIndex
+from gblend.data.annotations import read_annotations
+from gblend.data.clip_index import ClipIndex, resolve_modalities
 from gblend.data.clip_memory import ClipMemory
-from gblend.data.fingerprints import annotations_fingerprint, fingerprint
+from gblend.data.fingerprints import annotations_fingerprint, fingerprints, sources_fingerprint
 from gblend.data.fold_notes import fold_notes
 from gblend.data.run_dataset_info import RunDatasetInfo
+from gblend.data.run_source import RunSource
 from gblend.data.shard_reader import ClipReader
 from gblend.data.split import (
     MODALITY_TEXTS,
@@ -32,13 +34,18 @@ from gblend.data.split import (
 from gblend.data.wrong_color_notes import wrong_color_notes
 from gblend.errors import InputError, shorten
 from gblend.holdout import hold_out, sample_groups
-from gblend.schemas import SPLITS, DatasetInfo, ShardEntry, Task, TensorSpec
+from gblend.schemas import SPLITS, DatasetInfo, FeatureSpec, Task, TensorSpec
 from gblend.schemas.heads import tasks_by_key
 from gblend.storage.channel_statistics import channel_statistics
 
 CANDIDATES = 5
 """If V is limited, V and T' are chosen from a random sample with this many times their clips. That is enough to
 stratify them, and takes the same time for any dataset."""
+
+FORMER_STATISTICS = (
+    "This work began with an earlier release, and keeps lengths or statistics of features that count removed clips or "
+    "shards without features; for corrected ones, choose another --out."
+)
 
 
 @dataclass(frozen=True, kw_only=True, slots=True)
@@ -51,8 +58,12 @@ class RunClips:
     probe_part: list[int] | None
     columns: dict[str, TensorSpec]
     """Custom modalities, with their statistics over the training split."""
-    fingerprint: str
+    fingerprints: list[str]
+    """One for each version of the features that was asked for."""
     annotations: str
+    sources: str
+    shards: list[str]
+    """Those that hold the clips."""
     excluded: dict[str, int]
     unlabelled: dict[str, int]
     notes: list[str]
@@ -81,22 +92,20 @@ class RunClips:
         return cls(**values)
 
 
-def open_run_clips(
-    reader: ClipReader, memory: ClipMemory, info: DatasetInfo, config: TrainConfig, *, shards: Sequence[ShardEntry]
-) -> RunClips:
-    """Choose the clips of a run, unless another process has. ``shards`` are those that ``dataset.json`` names."""
-    blend = config.blend
-    decisive = [info.annotations, config.modalities, config.missing, config.fold, blend.probe_fraction]
+def open_run_clips(source: RunSource, config: TrainConfig, *, features: Sequence[FeatureSpec] = ()) -> RunClips:
+    """Choose the clips of a run, unless another process has. Without ``features``, those of the source are hashed."""
+    blend, features = config.blend, features or [source.info.features]
+    decisive = [source.info.annotations, config.modalities, config.missing, config.fold, blend.probe_fraction]
     decisive += [blend.holdout_share, blend.holdout_seed, blend.holdout_max_clips, blend.train_on]
-    choose = partial(_choose_clips, reader, memory, info, config, shards)
-    clips = RunClips.from_arrow(memory.buffer(f"run clips {json.dumps(decisive)}", lambda: choose().to_arrow()))
+    decisive += [config.base_recipe, source.basis.to_json(), [each.to_json() for each in features]]
+    choose = partial(_choose_clips, source, config, features)
+    clips = RunClips.from_arrow(source.memory.buffer(f"run clips {json.dumps(decisive)}", lambda: choose().to_arrow()))
     pa.default_memory_pool().release_unused()  # Arrow would keep the memory of the annotations for its next table.
     return clips
 
 
-def _choose_clips(
-    reader: ClipReader, memory: ClipMemory, info: DatasetInfo, config: TrainConfig, shards: Sequence[ShardEntry]
-) -> RunClips:
+def _choose_clips(source: RunSource, config: TrainConfig, features: Sequence[FeatureSpec]) -> RunClips:
+    info, reader = source.info, source.reader
     tasks, modalities, blend = tasks_by_key(info.tasks), reader.modalities, config.blend
     opened = {
         split: open_split(
@@ -131,13 +140,20 @@ def _choose_clips(
         candidates = probe_part[sample_groups(np.arange(len(probe_part)), CANDIDATES * limit, seed=blend.holdout_seed)]
     train_slice = candidates[choose_train_eval_positions(train.take(candidates), len(heldout), seed=blend.holdout_seed)]
     class_counts = {key: count_classes(train.labels[key], len(task.classes)) for key, task in tasks.items()}
-    empty = [] if config.modalities else [name for name in info.modalities if name not in modalities]
-    standardised = standardise(info, opened["train"].stored, reader, memory, shards=shards)
+    default = () if config.modalities else resolve_modalities(info, ())
+    empty = [name for name in info.modalities if default and name not in (*modalities, *default)]
+    standardised, used = standardise(source, opened["train"].stored), [pool, *scored.values()]
+    sources = ""
+    if info.annotations:
+        clip_ids = pa.concat_arrays([index.clip_ids.array for index in used])
+        sources = sources_fingerprint(read_annotations(reader.files.data, info), clip_ids)
     columns = dict(RunDatasetInfo.of(standardised, modalities).columns)
     notes = [*run_notes(opened, tasks, class_counts, empty=empty, by_split=not config.fold)]
     notes += info.split_warnings
     notes += fold_notes(reader.files.data, info, config.fold, recipe=config.base_recipe)
     notes += wrong_color_notes(reader.files.data, info, modalities)
+    if source.basis.counts_removed:
+        notes.append(FORMER_STATISTICS)
     if trains_on_heldout:
         notes.append(
             "There is no val, and no clip is held out: holdout losses, best-head and stack use training clips."
@@ -149,7 +165,9 @@ def _choose_clips(
         train_slice=train_slice.tolist(),
         probe_part=None if len(probe_part) == len(train) else probe_part.tolist(),
         columns=columns,
-        fingerprint=fingerprint(info.features, [pool, *scored.values()], columns=columns, holdout_limit=limit),
+        fingerprints=fingerprints(features, used, columns=columns, holdout_limit=limit),
+        sources=sources,
+        shards=sorted({shard for index in used for shard in index.shards.array.unique().to_pylist()}),
         annotations=annotations_fingerprint(
             {name: split.stored for name, split in opened.items()}, tasks, splits="folds" if config.fold else "given"
         ),
@@ -215,22 +233,24 @@ def require_disjoint(train: ClipIndex, other: ClipIndex, split: str, *, fold: st
         )
 
 
-def standardise(
-    info: DatasetInfo, train: ClipIndex, reader: ClipReader, memory: ClipMemory, *, shards: Sequence[ShardEntry]
-) -> DatasetInfo:
+def standardise(source: RunSource, train: ClipIndex) -> DatasetInfo:
     """Return the dataset with statistics of its custom modalities over these training clips.
 
-    ``dataset.json`` has them for all clips of its training ``shards``. They differ from the training clips after a
-    change of the splits, with folds, and with former annotations.
+    Those of embeddings and features are known if these are all clips of the training shards. Otherwise a fold may have
+    chosen them. A column of the user has the statistics of the time when it was added, which earlier releases trusted.
     """
-    if train.shards.counts() == {shard.name: shard.clips for shard in shards if shard.split == "train" and shard.clips}:
-        return info
-    columns = {
-        name: _standardised(name, spec, train.take(train.present[name]), reader, memory)
-        for name, spec in info.columns.items()
-        if name in reader.modalities
-    }
-    return replace(info, columns={**info.columns, **columns})
+    info, reader = source.info, source.reader
+    whole = {shard.name: shard.clips for shard in source.shards if shard.split == "train" and shard.clips}
+    is_whole = train.shards.counts() == whole
+    columns = dict(info.columns)
+    for name, spec in info.columns.items():
+        if name not in reader.modalities or (is_whole and (not spec.sha256 or source.basis.counts_removed)):
+            continue
+        exact = _standardised(name, spec, train.take(train.present[name]), reader, source.memory)
+        # The last digit may depend on the order of the sums, and stored runs have that of the column.
+        is_rounding = np.allclose([exact.mean, exact.sd], [spec.mean, spec.sd], rtol=1e-10, atol=1e-10 * min(spec.sd))
+        columns[name] = spec if is_whole and is_rounding else exact
+    return replace(info, columns=columns)
 
 
 def _standardised(name: str, spec: TensorSpec, clips: ClipIndex, reader: ClipReader, memory: ClipMemory) -> TensorSpec:

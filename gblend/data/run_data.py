@@ -8,14 +8,14 @@ import numpy as np
 import pyarrow as pa
 
 from gblend.config import TrainConfig
-from gblend.data.annotations import with_annotations
-from gblend.data.clip_index import ClipIndex, resolve_modalities
-from gblend.data.clip_memory import ClipMemory
+from gblend.config.data_basis import DataBasis
+from gblend.data.clip_index import ClipIndex
+from gblend.data.fingerprints import ClipsIdentity, classes_fingerprint
 from gblend.data.inputs import require_size, window_spec
 from gblend.data.run_clips import open_run_clips
 from gblend.data.run_dataset_info import RunDatasetInfo
+from gblend.data.run_source import open_source
 from gblend.data.sampler import ClipWeights, balanced_weights
-from gblend.data.shard_reader import ClipReader
 from gblend.data.shared_loader import LoaderSettings, feed_from_loader
 from gblend.data.split import count_classes
 from gblend.data.stored_clip_dataset import StoredClipDataset, WindowDataset
@@ -23,10 +23,8 @@ from gblend.errors import InputError
 from gblend.schemas import FeatureSpec, Task, TensorSpec
 from gblend.schemas.heads import tasks_by_key
 from gblend.schemas.run import INPUTS_FILE
-from gblend.storage.dataset_files import read_dataset_info
 from gblend.storage.documents import read_object
 from gblend.storage.files import exists
-from gblend.storage.shard_files import ShardFiles
 
 HOLDOUT_SPLIT = "holdout"
 """Name of V as the split that the trials of a search are scored on."""
@@ -61,6 +59,10 @@ class RunData:
     """Hash of clip ids, groups, labels and feature specs. It differs if the data differ."""
     checksums: Mapping[str, str] = field(default_factory=dict)
     """Hash of the stored bytes of each modality, by which a dataset is known at another path; empty if unknown."""
+    basis: DataBasis | None = None
+    """How the dataset was read. None if the clips come from no dataset directory."""
+    identity: ClipsIdentity | None = None
+    """Hashes of the class names, and of the files, spans and contents of the clips. Likewise."""
     annotations: str = ""
     """Hash of the annotations of the clips (`gblend.data.fingerprints`); empty if unknown."""
     annotations_file: str = ""
@@ -110,15 +112,10 @@ def load_run_data(data: str, config: TrainConfig, feeding: LoaderSettings | None
             split, a modality is not stored, a task has no labels, or stored frames are smaller than the model's
             input.
     """
-    info = read_dataset_info(data)
-    modalities, shards = resolve_modalities(info, config.modalities), info.shards
-    if config.annotations_file:
-        info = with_annotations(data, info, config.annotations_file)
+    source = open_source(data, config, feeding)
+    info, reader, memory, modalities = source.info, source.reader, source.memory, source.basis.modalities
     require_size(info.features, config.input, modalities)
-    files = ShardFiles.for_reading(data, info, modalities, None if feeding is None else feeding.cache)
-    reader = ClipReader(files, info, modalities)
-    memory = ClipMemory(files, info, None if feeding is None else feeding.memory_bytes)
-    clips = open_run_clips(reader, memory, info, config, shards=shards)
+    clips = open_run_clips(source, config)
     columns = _with_source_statistics({**info.columns, **clips.columns}, config)
     inputs = RunDatasetInfo.of(replace(info, columns=columns), modalities)
     datasets = {
@@ -147,8 +144,14 @@ def load_run_data(data: str, config: TrainConfig, feeding: LoaderSettings | None
         groups={"heldout": tuple(heldout.groups), "train": [train.groups[i] for i in clips.train_slice]},
         trains_on_heldout=clips.trains_on_heldout,
         shapes=inputs.shapes,
-        fingerprint=clips.fingerprint,
-        checksums=files.modality_checksums(info, modalities),
+        fingerprint=clips.fingerprints[0],
+        checksums=reader.files.modality_checksums(info, modalities),
+        basis=source.basis,
+        identity=ClipsIdentity(
+            classes=classes_fingerprint(info.tasks),
+            sources=clips.sources,
+            contents=reader.files.modality_checksums(info, modalities, clips.shards),
+        ),
         annotations=clips.annotations,
         annotations_file=info.annotations,
         excluded=clips.excluded,
@@ -159,6 +162,14 @@ def load_run_data(data: str, config: TrainConfig, feeding: LoaderSettings | None
         sampling_weights=balanced_weights(train.labels, inputs.by_key) if config.sampling == "balanced" else None,
         inputs=inputs,
     )
+
+
+def pinned(config: TrainConfig, loaded: RunData) -> TrainConfig:
+    """Return the settings with which every process of a job opens these clips, or learns that they have changed.
+
+    Labels may be corrected, and modalities added, while the runs are trained.
+    """
+    return replace(config, annotations_file=loaded.annotations_file, basis=loaded.basis)
 
 
 def _with_source_statistics(columns: dict[str, TensorSpec], config: TrainConfig) -> dict[str, TensorSpec]:

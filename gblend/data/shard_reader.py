@@ -35,6 +35,7 @@ class ClipReader:
 
     def __init__(self, data: str | ShardFiles, info: DatasetInfo, modalities: tuple[str, ...]) -> None:
         self.files = ShardFiles(data) if isinstance(data, str) else data
+        self.files.expect(info)
         self.modalities = modalities
         """Those of the run."""
         self.info = info

@@ -38,6 +38,7 @@ from gblend.storage.dataset_files import read_dataset_info
 from gblend.storage.flac import from_flac
 from gblend.storage.shard_cache import GIB, ShardCache
 from gblend.storage.shard_files import ShardFiles
+from gblend.storage.tensor_specs import with_columns_in_use
 
 COMPUTE = ComputeConfig()
 
@@ -103,7 +104,7 @@ class ClipDataset(Dataset[dict[str, Any]]):
         if isinstance(modalities, str):
             raise InputError(f"modalities must be a list of names, got {modalities!r}; write [{modalities!r}]")
         path = os.fspath(data)
-        info = read_dataset_info(path)
+        info = with_columns_in_use(path, read_dataset_info(path))
         selected = resolve_modalities(info, tuple(modalities), readers="all")
         if window is not None:
             if info.features.flow.pairs and not modalities:  # A few pairs fill no window.

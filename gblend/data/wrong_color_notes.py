@@ -3,12 +3,12 @@
 from collections.abc import Collection
 from functools import partial
 
-from gblend.data.annotations import current_ledger
 from gblend.data.embedding_source import EmbeddingSource, read_embedding_sources
 from gblend.errors import InputError
 from gblend.schemas import DatasetInfo
 from gblend.storage.dataset_files import read_done
 from gblend.storage.files import Store
+from gblend.storage.rows_in_use import rows_in_use
 from gblend.storage.shard_files import ShardFiles
 from gblend.storage.store_errors import NoRangesError
 from gblend.storage.wrong_colors import OF_WRONG_COLORS_KEY, find_wrong_rows, has_h264, needs_examination
@@ -44,12 +44,9 @@ def count_wrong_colors(data: str, info: DatasetInfo) -> int:
     """Count the clips of a dataset that have wrong colors."""
     if not needs_examination(info):
         return info.wrong_color_clips or 0
-    shards = [shard.name for shard in info.shards if shard.clips]
-    rows_by_shard = zip(shards, ShardFiles(data).map(partial(_wrong_rows, data), shards), strict=True)
-    wrong = {(shard, row) for shard, rows in rows_by_shard for row in rows}
-    if wrong and (ledger := current_ledger(data, info)) is not None:  # Shards keep clips that the manifest has dropped.
-        wrong &= set(zip(ledger["shard"].to_pylist(), ledger["row"].to_pylist(), strict=True))
-    return len(wrong)
+    used = rows_in_use(data, info)
+    rows_by_shard = zip(used, ShardFiles(data).map(partial(_wrong_rows, data), used), strict=True)
+    return sum(len(set(rows) & set(used[shard].rows.tolist())) for shard, rows in rows_by_shard)
 
 
 def _wrong_rows(data: str, shard: str) -> list[int]:
@@ -60,6 +57,6 @@ def _wrong_rows(data: str, shard: str) -> list[int]:
 def _embedded_before_repair(data: str, info: DatasetInfo, embedded: dict[str, EmbeddingSource]) -> list[str]:
     if not embedded:
         return []
-    documents = ShardFiles(data).map(partial(read_done, Store(data)), [shard.name for shard in info.shards])
+    documents = ShardFiles(data).map(partial(read_done, Store(data)), rows_in_use(data, info))
     specs = (item for done in documents if done is not None for item in done.specs.items())
     return sorted({name for name, spec in specs if name in embedded and OF_WRONG_COLORS_KEY in spec})

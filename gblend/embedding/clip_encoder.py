@@ -15,7 +15,6 @@ from torch import Tensor
 from gblend.config.custom_code import import_instance
 from gblend.data.decoded_clip import Clip, decode_clip
 from gblend.data.embedding_options import DEFAULT_OPTIONS, EmbeddingOptions
-from gblend.data.embedding_source import modality_read_by
 from gblend.data.image_reader import ImageReader
 from gblend.data.stored_clip import StoredClip
 from gblend.embedding.audio_encoder import AudioEncoder, load_audio_encoder
@@ -29,6 +28,7 @@ from gblend.networks.backbones.identity import Identity
 from gblend.schemas.bursts import FRAME_INTERVAL_S, spread
 from gblend.schemas.features import STORED_MODALITIES, FeatureSpec, RgbSpec, StoredModality
 from gblend.schemas.flow import kept_pairs
+from gblend.schemas.shard_specs import modality_read_by
 from gblend.storage.flac import from_flac
 
 AHEAD = 3

@@ -94,7 +94,7 @@ def add_column(config: ColumnConfig, *, say: Callable[[str], object] | None = No
         )
     shard_clips = {shard: read_shard_table(store, shard, CLIPS_FILE)["clip_id"].to_pylist() for shard in done}
     clip_ids = [clip_id for clips in shard_clips.values() for clip_id in clips]
-    used_clips = dataset.used_clips()
+    used_clips = {(shard, row) for shard, used in dataset.used.items() for row in used.rows.tolist()}
     is_used = [(shard, row) in used_clips for shard, clips in shard_clips.items() for row in range(len(clips))]
     used = {clip_id for clip_id, is_in_use in zip(clip_ids, is_used, strict=True) if is_in_use}
     # A clip whose span was corrected is stored twice. Only the version in use gets a tensor.
@@ -106,9 +106,7 @@ def add_column(config: ColumnConfig, *, say: Callable[[str], object] | None = No
             config.values,
             name=name,
             clip_ids=names,
-            training=np.repeat(
-                [s.split == "train" for s in info.shards], [len(shard_clips[s.name]) for s in info.shards]
-            ),
+            training=np.concatenate([_is_training(dataset, shard) for shard in shard_clips]),
             failed=_failed_clips(config.data),
             directory=process_scratch(),
             before=_stored_tensors(store, name, shard_clips) if extends else (),
@@ -141,6 +139,14 @@ def add_column(config: ColumnConfig, *, say: Callable[[str], object] | None = No
         shards=len(info.shards),
         kept_shards=len(kept),
     )
+
+
+def _is_training(dataset: FinishedDataset, shard: str) -> np.ndarray:
+    """Return the mask of the rows of a shard whose clips are in the split train now."""
+    mask = np.zeros(dataset.done[shard].clips, dtype=bool)
+    if (used := dataset.used.get(shard)) is not None:
+        mask[used.rows] = used.is_training
+    return mask
 
 
 def _stored_tensors(store: Store, name: str, shard_clips: dict[str, list[str]]) -> Iterator[tuple[int, np.ndarray]]:

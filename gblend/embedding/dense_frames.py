@@ -1,7 +1,8 @@
 """Lets `embed` read more frames than the dataset of `auto` stores, whose directory knows where the videos are."""
 
 import os
-from collections.abc import Iterable, Iterator
+from collections.abc import Iterable, Iterator, Sequence
+from functools import partial
 from itertools import groupby
 from typing import Any
 
@@ -9,7 +10,7 @@ from gblend.data.embedding_options import EmbeddingOptions
 from gblend.data.stored_clip import StoredClip
 from gblend.embedding.clip_encoder import reads_frames
 from gblend.embedding.extractor import run_of
-from gblend.embedding.finished_dataset import FinishedDataset, used_clips
+from gblend.embedding.finished_dataset import FinishedDataset
 from gblend.embedding.source_frames import SourceFrames
 from gblend.embedding.video_models import usual_frames
 from gblend.errors import InputError
@@ -23,6 +24,7 @@ from gblend.schemas.run import AUTO_DATA, AUTO_FILE
 from gblend.storage.dataset_files import read_dataset_info, read_shard_table
 from gblend.storage.documents import read_object
 from gblend.storage.files import Store, exists
+from gblend.storage.rows_in_use import used_rows
 
 
 def lacks_frames(dataset: FinishedDataset, encoder: str, *, fps: float, options: EmbeddingOptions) -> bool:
@@ -36,7 +38,9 @@ def lacks_frames(dataset: FinishedDataset, encoder: str, *, fps: float, options:
     )
     if (is_within and fps >= rgb.fps) or not reads_frames(encoder):
         return False
-    tables = (read_shard_table(dataset.store, shard, CLIPS_FILE) for shard in dataset.done)
+    tables = (
+        read_shard_table(dataset.store, shard, CLIPS_FILE).take(used.rows) for shard, used in dataset.used.items()
+    )
     rows = (row for table in tables for row in table.select(["frames", "duration_s"]).to_pylist())
     return any(0 < row["frames"] < stored_count(row["duration_s"], rgb.fps) for row in rows)
 
@@ -54,7 +58,8 @@ class DenseShards:
 
     def __init__(self, data: str, videos: str) -> None:
         self._store, info = Store(data), read_dataset_info(data)
-        self._used, self._max_frames = used_clips(data, info), info.features.rgb.max_frames
+        self._used = partial(used_rows, data, info)
+        self._max_frames = info.features.rgb.max_frames
         self._digests = read_digests(self._store)
         # Only files with a stored digest are decoded, and `preprocess` has none of those behind a forbidden link.
         self._media = MediaRoot(url=videos, follow_links=True)
@@ -62,7 +67,7 @@ class DenseShards:
 
     def require_videos(self, shards: Iterable[str]) -> None:
         """Raise `InputError` unless the videos of some shards are those that they were made of."""
-        uris = {row["uri"] for shard in shards for row in self._rows(shard) if row is not None}
+        uris = {row["uri"] for shard in shards for row in self._rows(shard, self._used(shard)) if row is not None}
         now = self._media.digests(uris)
         is_local = self._media.is_local  # Other stores may list nothing.
         for uri in sorted(uris):
@@ -70,11 +75,11 @@ class DenseShards:
             if now[uri].differs_from(self._digests[uri]) if is_known else is_local:
                 raise self._error(uri, "has changed" if uri in now else "is missing")
 
-    def clips(self, shard: str) -> Iterator[StoredClip]:
-        """Yield all clips of a shard, in order."""
+    def clips(self, shard: str, numbers: Sequence[int]) -> Iterator[StoredClip]:
+        """Yield the clips in some rows of a shard, in order."""
         if self._media.is_local:
             self.require_videos([shard])  # This node may have other files than the driver.
-        for uri, rows in groupby(self._rows(shard), key=lambda row: "" if row is None else row["uri"]):
+        for uri, rows in groupby(self._rows(shard, numbers), key=lambda row: "" if row is None else row["uri"]):
             if not uri:
                 yield from (StoredClip() for _ in rows)
                 continue
@@ -83,9 +88,9 @@ class DenseShards:
                     raise self._error(uri, f"cannot be decoded ({clip.message})")
                 yield clip
 
-    def _rows(self, shard: str) -> list[dict[str, Any] | None]:
+    def _rows(self, shard: str, numbers: Sequence[int]) -> list[dict[str, Any] | None]:
         rows = read_shard_table(self._store, shard, CLIPS_FILE).to_pylist()
-        return [row if row["has_rgb"] and (shard, at) in self._used else None for at, row in enumerate(rows)]
+        return [rows[at] if rows[at]["has_rgb"] else None for at in numbers]
 
     def _error(self, uri: str, problem: str) -> InputError:
         return InputError(

@@ -4,7 +4,7 @@ A clip gets a sequence of feature vectors at equal distances in time, or one vec
 """
 
 import logging
-from collections.abc import Collection, Iterable
+from collections.abc import Collection, Iterable, Sequence
 from dataclasses import asdict, dataclass, replace
 from functools import cached_property
 from typing import Any, Literal
@@ -12,27 +12,30 @@ from typing import Any, Literal
 import numpy as np
 
 from gblend.config.code_checksum import warn_of_unseen_changes
-from gblend.data.clip_texts import TEXTS_KEY, ClipTexts
+from gblend.data.clip_texts import ClipTexts, describe_texts, is_made_of_texts
 from gblend.data.embedding_options import DEFAULT_OPTIONS, EmbeddingOptions
-from gblend.data.embedding_source import EmbeddingSource, modality_read_by
+from gblend.data.embedding_source import EmbeddingSource
 from gblend.data.shard_reader import ClipReader
 from gblend.data.stored_clip import StoredClip
 from gblend.embedding.clip_encoder import load_clip_encoder, load_clip_text_encoder
 from gblend.embedding.dense_frames import DenseShards, lacks_frames, videos_of_auto
-from gblend.embedding.finished_dataset import EmbedShards, FinishedDataset, ShardColumn, embed_here
+from gblend.embedding.finished_dataset import EmbedShards, FinishedDataset, ShardColumn, embed_here, is_done
 from gblend.embedding.upgrades import may_hide_an_edit
 from gblend.errors import InputError
-from gblend.pipelines.shards.tensors import TensorStatistics, join_tensor_specs, tensor_table
+from gblend.pipelines.shards.tensors import tensor_table
 from gblend.pipelines.tensor_files import TensorColumn
 from gblend.process.durations import Step
 from gblend.process.system import expect_large_tensors
 from gblend.schemas.bursts import FRAME_INTERVAL_S
 from gblend.schemas.checks import require
-from gblend.schemas.features import StoredModality, fingerprint_of
+from gblend.schemas.features import StoredModality
 from gblend.schemas.layout import ShardDone, feature_file
+from gblend.schemas.shard_specs import modality_read_by, skipped_rows
 from gblend.schemas.tensor import TensorForm, require_custom_name, tensor_schema
 from gblend.storage.dataset_files import read_dataset_info
+from gblend.storage.rows_in_use import count_used, rows_in_use, used_rows
 from gblend.storage.shard_files import ShardFiles
+from gblend.storage.tensor_specs import no_tensors, specs_of, summarize_used
 from gblend.storage.urls import check_url
 from gblend.storage.wrong_colors import OF_WRONG_COLORS_KEY
 
@@ -131,7 +134,7 @@ class ShardEmbedder:
             **speech,
         )
 
-    def is_done(self, shard: str, done: ShardDone) -> bool:
+    def has_column(self, shard: str, done: ShardDone) -> bool:
         """Whether a shard has these features, of the text that its clips have today."""
         name = self.config.name
         source = _source(done, name)
@@ -142,7 +145,10 @@ class ShardEmbedder:
             return False
         if self.reads == "rgb" and OF_WRONG_COLORS_KEY in done.specs[name]:
             return False
-        return self._texts is None or done.specs[name][TEXTS_KEY] == fingerprint_of(self._texts.of(shard))
+        if self._texts is None:
+            return True
+        rows = set(used_rows(self.config.data, self.info, shard)) - set(skipped_rows(done, name))
+        return is_made_of_texts(done.specs[name], self._texts.of(shard), rows)
 
     @property
     def reads(self) -> str:
@@ -159,14 +165,14 @@ class ShardEmbedder:
         """Whether the encoder reads only a part of a wide or tall frame."""
         return self._encoder.at_crop is not None
 
-    def make(self, shard: str, clips: Iterable[StoredClip], clip_ids: Any) -> ShardColumn:
-        """Return the features of one shard."""
+    def make(self, shard: str, rows: Sequence[int], clips: Iterable[StoredClip], clip_ids: Any) -> ShardColumn:
+        """Return the features of some rows of a shard."""
         texts = None if self._texts is None else self._texts.of(shard)
         if self.dense is not None:  # Reading the stored clips lets the caller stop between two.
-            clips = (dense for _, dense in zip(clips, self.dense.clips(shard), strict=True))
+            clips = (dense for _, dense in zip(clips, self.dense.clips(shard, rows), strict=True))
         tensors: list[np.ndarray | None] = []
         try:
-            tensors.extend(self._encoder.encode(clips if texts is None else texts))
+            tensors.extend(self._encoder.encode(clips if texts is None else [texts[row] for row in rows]))
         except InputError as error:
             if self._encoder.extract is None:
                 raise
@@ -178,11 +184,10 @@ class ShardEmbedder:
                 f"{self.config.encoder} returns the shapes {shapes}; only time, the first axis, may differ"
             )
         form = next(iter(forms), None) or self._form
-        column, statistics = TensorColumn.of(tensors), TensorStatistics(form)
-        statistics.add(column)
-        spec = {**statistics.describe(), "source": self.source.to_json()}
+        column = TensorColumn.of(tensors)
+        spec = {**no_tensors(form).add(column.values, column.sizes).describe(), "source": self.source.to_json()}
         if texts is not None:
-            spec[TEXTS_KEY] = fingerprint_of(texts)
+            spec |= describe_texts(texts)
         table = tensor_table(clip_ids, column, tensor_schema(self.config.name, form))
         return ShardColumn(table=table, fingerprint=form.fingerprint(), spec=spec)
 
@@ -192,7 +197,8 @@ class ShardEmbedder:
         if self._encoder.channels is not None:
             return TensorForm(time="any" if self._texts is None else "none", shape=(self._encoder.channels(),))
         reader = ClipReader(ShardFiles.by_checked_ranges(self.config.data), self.info, (self.reads,))
-        clips = (reader.read(shard.name, row) for shard in self.info.shards for row in range(shard.clips))
+        used = rows_in_use(self.config.data, self.info)
+        clips = (reader.read(shard, row) for shard in used for row in used[shard].rows.tolist())
         tensor = next((tensor for tensor in self._encoder.encode(clips) if tensor is not None), None)
         if tensor is None:
             raise InputError(f"{self.config.encoder} returns None for every clip of {self.config.data}")
@@ -225,19 +231,21 @@ def embed_dataset(config: EmbedConfig, *, step: Step, embed_shards: EmbedShards 
         raise InputError(f"no clip of {config.data} has {embedder.reads}, which {config.encoder} reads")
     if embedder.crops_frames:
         logger.info(f"{config.encoder} reads the centre of each frame; --no-crop reads whole frames")
-    kept = {shard for shard, document in done.items() if embedder.is_done(shard, document)}
+    kept = {shard for shard, document in done.items() if is_done(embedder, shard, document)}
     if embedder.dense is not None:
         embedder.dense.require_videos(done.keys() - kept)
-    _remove_other(dataset, embedder.source, config, kept=kept)
+    valid = {shard for shard, document in done.items() if shard in kept or embedder.has_column(shard, document)}
+    _remove_other(dataset, embedder.source, config, kept=valid)
     if kept and embedder.source.code_sha256:
         warn_of_unseen_changes(config.encoder)
     dataset.complete(embedder, embed_shards, kept=kept, step=step)
-    of_name = {shard: replace(document, specs={name: document.specs[name]}) for shard, document in done.items()}
-    spec = join_tensor_specs(of_name, dataset.info.columns)[name]
-    present = dataset.publish(name, spec)
+    spec = specs_of(summarize_used(config.data, done, dataset.used, [name]), dataset.info.columns).get(name)
+    if spec is None:
+        raise InputError(f"{config.encoder} returns no features for any clip of {config.data}")
+    present = dataset.publish(name, spec, columns_in_use=True)
     return EmbedSummary(
         channels=spec.channels,
-        clips=sum(counts.get("ok", 0) for counts in dataset.info.counts.values()),
+        clips=count_used(dataset.info),
         present=present,
         shards=len(done),
         kept_shards=len(kept),
@@ -284,7 +292,7 @@ def _remove_other(
 ) -> None:
     """Remove a modality of this name that was made in another way from ``dataset.json``, or refuse to.
 
-    One of texts that were corrected since is removed, too. ``kept`` has the shards that stay as they are.
+    One of texts that were corrected since is removed, too. ``kept`` has the shards whose values stay.
     """
     if config.name not in dataset.info.columns:
         return

@@ -1,7 +1,8 @@
 """A finished dataset that gets one more modality: tensors of the user, or the embedding of every clip.
 
 Every shard gets one more file, and its ``done.json`` changes. Shards are finished one by one, and ``dataset.json`` is
-written last. So a job that was stopped leaves the dataset as it was, and continues when it runs again.
+written last. So a job that was stopped leaves the dataset as it was, and continues when it runs again. A model reads
+only the clips in use. ``done.json`` lists the other rows, which get their values when their clips return.
 """
 
 from collections.abc import Callable, Collection, Iterable, Iterator, Sequence
@@ -9,6 +10,7 @@ from dataclasses import dataclass, replace
 from functools import partial
 from typing import Any, Protocol, runtime_checkable
 
+import numpy as np
 import pyarrow as pa
 
 from gblend.data.clip_texts import speech_sources
@@ -16,19 +18,22 @@ from gblend.data.shard_reader import ClipReader
 from gblend.data.split import open_split
 from gblend.data.stored_clip import StoredClip
 from gblend.errors import InputError
-from gblend.pipelines.shards.shard_writer import write_modalities
+from gblend.pipelines.shards.shard_writer import without_values, write_modalities
 from gblend.process.durations import Step
 from gblend.schemas import DatasetInfo
-from gblend.schemas.layout import CLIPS_FILE, DATASET_FILE, ShardDone
+from gblend.schemas.layout import CLIPS_FILE, DATASET_FILE, ShardDone, feature_file
+from gblend.schemas.shard_specs import skipped_rows, with_skipped_rows
 from gblend.schemas.tensor import TensorSpec
 from gblend.storage.dataset_files import read_dataset_info, read_shard_table, require_done
 from gblend.storage.files import Store
+from gblend.storage.rows_in_use import rows_in_use, used_rows
 from gblend.storage.shard_files import ShardFiles
+from gblend.storage.tensor_specs import with_columns_in_use, with_summary
 
 
 @dataclass(frozen=True, kw_only=True, slots=True)
 class ShardColumn:
-    """What a shard gets: a row for every clip, and for ``done.json`` a description and its checksum."""
+    """What a shard gets: a row for each clip that was read, and for ``done.json`` a description and its checksum."""
 
     table: pa.Table
     fingerprint: str
@@ -49,13 +54,19 @@ class ShardWork(Protocol):
         """The stored modality that the model reads."""
         ...
 
-    def is_done(self, shard: str, done: ShardDone) -> bool:
-        """Whether a shard has the column."""
+    def has_column(self, shard: str, done: ShardDone) -> bool:
+        """Whether the values that a shard has under the name are those of this work. Rows may have been skipped."""
         ...
 
-    def make(self, shard: str, clips: Iterable[StoredClip], clip_ids: Any) -> ShardColumn:
-        """Return the column of a shard."""
+    def make(self, shard: str, rows: Sequence[int], clips: Iterable[StoredClip], clip_ids: Any) -> ShardColumn:
+        """Return the column for some rows of a shard."""
         ...
+
+
+def is_done(work: ShardWork, shard: str, done: ShardDone) -> bool:
+    """Whether a shard has the column for all clips in use."""
+    skipped = skipped_rows(done, work.config.name)
+    return work.has_column(shard, done) and set(skipped).isdisjoint(used_rows(work.config.data, work.info, shard))
 
 
 def write_column(work: ShardWork, shard: str, *, before_clip: Callable[[], None] = lambda: None) -> ShardDone:
@@ -65,20 +76,34 @@ def write_column(work: ShardWork, shard: str, *, before_clip: Callable[[], None]
     """
     store, name = Store(work.config.data), work.config.name
     done = require_done(store, shard)
-    if work.is_done(shard, done):
+    if is_done(work, shard, done):
         return done
+    is_extended = work.has_column(shard, done)
+    lacking = set(skipped_rows(done, name) if is_extended else range(done.clips))
+    rows = [row for row in used_rows(work.config.data, work.info, shard) if row in lacking]
     modalities = tuple(filter(None, (work.reads, getattr(work, "timed_by", None))))
     reader = ClipReader(ShardFiles.by_checked_ranges(work.config.data), work.info, modalities)
 
     def clips() -> Iterator[StoredClip]:
-        for clip in reader.files.map(partial(reader.read, shard), range(done.clips)):
+        for clip in reader.files.map(partial(reader.read, shard), rows):
             before_clip()
             yield clip
 
-    column = work.make(shard, clips(), read_shard_table(store, shard, CLIPS_FILE)["clip_id"])
-    with write_modalities(store, shard, done, {name: column.table.schema}) as writer:
-        writer.write(name, column.table)
-        writer.describe(name, fingerprint=column.fingerprint, spec=column.spec)
+    clip_ids = read_shard_table(store, shard, CLIPS_FILE)["clip_id"]
+    column = work.make(shard, rows, clips(), clip_ids.take(pa.array(rows, pa.int64())))
+    table, spec = column.table, column.spec
+    if len(rows) < done.clips:
+        file = feature_file(name)
+        others = read_shard_table(store, shard, file) if is_extended else without_values(clip_ids, table.schema)
+        order = np.arange(done.clips)
+        order[rows] = done.clips + np.arange(len(rows))
+        table = pa.concat_tables([others, table]).take(order)
+        spec = with_skipped_rows(with_summary(spec, table), sorted(lacking - set(rows)))
+    with write_modalities(store, shard, done, {name: table.schema}) as writer:
+        writer.write(name, table)
+        writer.describe(name, fingerprint=column.fingerprint, spec=spec)
+        if is_extended:
+            writer.inherit(name, done)
     return writer.done
 
 
@@ -91,30 +116,19 @@ def embed_here(work: ShardWork, shards: Sequence[str]) -> Iterator[tuple[str, Sh
     return ((shard, write_column(work, shard)) for shard in shards)
 
 
-def used_clips(data: str, info: DatasetInfo) -> dict[tuple[str, int], str]:
-    """Return `FinishedDataset.used_clips`, for workers, which must not clean the directory up."""
-    clips = {}
-    for split in info.splits:
-        index = open_split(data, info, split, (), missing="keep", unlabelled="keep").stored
-        clips |= dict.fromkeys(zip(index.shards, index.rows.tolist(), strict=True), split)
-    return clips
-
-
 class FinishedDataset:
     """A finished dataset, given as path or URL. An unfinished one is an `InputError`."""
 
     def __init__(self, data: str) -> None:
-        self.info = read_dataset_info(data)
+        self.info = with_columns_in_use(data, read_dataset_info(data))
         """Contents of ``dataset.json``."""
         self.store = Store(data)
         self.store.clear_unfinished("")
         self.done = {shard.name: require_done(self.store, shard.name) for shard in self.info.shards}
         """Contents of ``done.json`` of every shard."""
+        self.used = rows_in_use(data, self.info)
+        """The rows in use, by shard."""
         self._data = data
-
-    def used_clips(self) -> dict[tuple[str, int], str]:
-        """Return the split of every clip that is in use, by its shard and row."""
-        return used_clips(self._data, self.info)
 
     def complete(
         self,
@@ -125,7 +139,7 @@ class FinishedDataset:
         step: Step,
     ) -> None:
         """Do the work in all shards but those that are kept, and report the progress in clips."""
-        clips = {shard.name: shard.clips for shard in self.info.shards}
+        clips = {shard: len(self.used[shard].rows) if shard in self.used else 0 for shard in self.done}
         finished = sum(clips[shard] for shard in kept)
         for shard, document in embed_shards(work, [shard for shard in clips if shard not in kept]):
             self.done[shard] = document

@@ -3,7 +3,7 @@
 Every shard gets a file with the phrases and their times. Models do not read it: `gblend embed --text` does.
 """
 
-from collections.abc import Iterable
+from collections.abc import Iterable, Sequence
 from dataclasses import asdict, dataclass
 from functools import cached_property
 from typing import Any, Literal
@@ -12,10 +12,10 @@ import pyarrow as pa
 
 from gblend.config.code_checksum import warn_of_unseen_changes
 from gblend.data.annotations import read_own_columns
-from gblend.data.clip_texts import SPEECH_KEY, TEXT_FIELDS, ClipTexts, speech_sources
+from gblend.data.clip_texts import TEXT_FIELDS, ClipTexts, speech_sources
 from gblend.data.embedding_source import SpeechSource
 from gblend.data.stored_clip import StoredClip
-from gblend.embedding.finished_dataset import EmbedShards, FinishedDataset, ShardColumn, embed_here
+from gblend.embedding.finished_dataset import EmbedShards, FinishedDataset, ShardColumn, embed_here, is_done
 from gblend.embedding.speech import load_recogniser
 from gblend.embedding.upgrades import known_defect, may_hide_an_edit
 from gblend.errors import InputError
@@ -23,6 +23,7 @@ from gblend.process.durations import Step
 from gblend.schemas.checks import require
 from gblend.schemas.features import fingerprint_of
 from gblend.schemas.layout import ShardDone
+from gblend.schemas.shard_specs import SPEECH_KEY
 from gblend.schemas.tensor import require_custom_name
 from gblend.storage.dataset_files import read_dataset_info
 from gblend.storage.urls import check_url
@@ -82,7 +83,7 @@ class ShardTranscriber:
             language=self.config.language,
         )
 
-    def is_done(self, shard: str, done: ShardDone) -> bool:
+    def has_column(self, shard: str, done: ShardDone) -> bool:
         """Whether a shard has this text."""
         stored = speech_sources(done).get(self.config.name)
         if stored is None:
@@ -92,8 +93,8 @@ class ShardTranscriber:
             return False
         return stored.hears_same(self.source)
 
-    def make(self, shard: str, clips: Iterable[StoredClip], clip_ids: Any) -> ShardColumn:
-        """Return the text of one shard."""
+    def make(self, shard: str, rows: Sequence[int], clips: Iterable[StoredClip], clip_ids: Any) -> ShardColumn:
+        """Return the text of some rows of a shard."""
         phrases = list(self.recogniser.transcribe_clips(clips, batch_size=self.config.batch_size))
         columns = [
             [
@@ -145,12 +146,13 @@ def transcribe_dataset(
             f"{config.data} has a text {name!r} that {other.recogniser} wrote with {how}; choose another --name, or "
             "replace it with --on-change redo"
         )
-    kept = {shard for shard, done in dataset.done.items() if transcriber.is_done(shard, done)}
+    kept = {shard for shard, done in dataset.done.items() if is_done(transcriber, shard, done)}
     if kept and transcriber.source.recogniser_code_sha256:
         warn_of_unseen_changes(config.model)
     dataset.complete(transcriber, embed_shards, kept=kept, step=step)
     texts = ClipTexts(config.data, dataset.info, name)
-    transcript = [text for shard in dataset.info.shards for text in texts.of(shard.name)]
+    by_shard = {shard: texts.of(shard) for shard in dataset.done if shard in dataset.used}
+    transcript = [of_shard[row] for shard, of_shard in by_shard.items() for row in dataset.used[shard].rows]
     spoken = [text for text in transcript if text]
     return TranscribeSummary(
         clips=len(transcript),

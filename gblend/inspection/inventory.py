@@ -24,6 +24,7 @@ from gblend.schemas.heads import tasks_by_key
 from gblend.schemas.layout import CLIPS_FILE
 from gblend.storage.dataset_files import read_dataset_info
 from gblend.storage.files import open_fs, with_retries
+from gblend.storage.rows_in_use import count_removed, removed_note
 from gblend.storage.shard_files import ShardFiles
 
 
@@ -176,6 +177,7 @@ def take_inventory(data: str) -> Inventory:
             *_clips_to_drop(info, indexes),
             *_name_leaks(indexes),
             *leaked_labels(data),
+            *([removed_note(removed)] if (removed := count_removed(info)) else []),
         ),
     )
 

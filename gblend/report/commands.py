@@ -36,6 +36,7 @@ from gblend.storage.dataset_files import find_dataset_info, read_dataset_info, r
 from gblend.storage.documents import read_object
 from gblend.storage.files import Store, exists
 from gblend.storage.paths import absolute
+from gblend.storage.rows_in_use import rows_in_use
 
 ABOUT_THE_RUN = (
     "name",
@@ -237,8 +238,9 @@ def example_file(data: str) -> str:
     from gblend.pipelines.media.names import IMAGE_EXTENSIONS
 
     info = find_dataset_info(data)
-    shard = next((shard.name for shard in info.shards if shard.clips), "") if info is not None else ""
-    uris = read_shard_table(Store(data), shard, CLIPS_FILE)["uri"].to_pylist() if shard else []
+    used = {} if info is None else rows_in_use(data, info)
+    shard = next(iter(used), "")
+    uris = read_shard_table(Store(data), shard, CLIPS_FILE)["uri"].take(used[shard].rows).to_pylist() if shard else []
     for name, extensions in ((EXAMPLE_IMAGE, IMAGE_EXTENSIONS), ("audio.wav", AUDIO_EXTENSIONS)):
         if uris and all(uri.lower().endswith(extensions) for uri in uris):
             return name

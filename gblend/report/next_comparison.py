@@ -10,6 +10,7 @@ from typing import Any
 
 from gblend.config import ComputeConfig
 from gblend.config.settings import flatten_settings, to_flags, with_defaults
+from gblend.data.annotations import is_usable_table
 from gblend.methods import RunSpec, Tracked
 from gblend.methods.gradient_blending import PROBE_FREE, ProbeFree
 from gblend.methods.names import base_name
@@ -22,7 +23,6 @@ from gblend.runs.finished_runs import FinishedRun
 from gblend.runs.identity.dataset_location import read_location
 from gblend.runs.identity.run_files import ANNOTATIONS_FILE
 from gblend.storage.dataset_files import find_dataset_info
-from gblend.storage.files import exists
 from gblend.storage.paths import absolute
 
 PROJECTION = "model.fused_projection"
@@ -94,7 +94,7 @@ def _former_annotations(run: FinishedRun, data: str) -> str:
     """Return the table of labels of a run, if the dataset has another one by now, and has kept this one."""
     file = run.config.get(ANNOTATIONS_FILE, "")
     info = find_dataset_info(absolute(data))
-    return file if file and info and file != info.annotations and exists(f"{absolute(data)}/{file}") else ""
+    return file if file and info and file != info.annotations and is_usable_table(absolute(data), file) else ""
 
 
 def _settings(run: FinishedRun) -> dict[str, Any]:

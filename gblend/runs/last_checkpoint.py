@@ -24,6 +24,7 @@ from gblend.data.run_data import load_run_data
 from gblend.errors import InputError, StoreError
 from gblend.methods import RunSpec, find_method, needed_runs
 from gblend.runs.checkpoints import CheckpointManager, saved_position
+from gblend.runs.identity.begun_basis import find_basis
 from gblend.runs.identity.dataset_location import DatasetLocation, find_dataset, is_dataset_of, write_location
 from gblend.runs.identity.leaks import seen_by_sources
 from gblend.runs.identity.run_files import identifying_settings
@@ -85,7 +86,7 @@ def last_checkpoint(directory: str, *, data: str = "", lasting: bool = False) ->
         out = tempfile.mkdtemp(prefix="gblend-epoch-")
         atexit.register(shutil.rmtree, out, ignore_errors=True)
     write_json(f"{out}/{CONFIG_FILE}", settings)
-    write_location(out, DatasetLocation(path=path, checksums=run.data.checksums))
+    write_location(out, DatasetLocation.of(path, run.data))
     write_run(out, run, trainer, None, _unfinished_result(run, trainer))
     return out
 
@@ -114,6 +115,7 @@ def _setup(directory: str, settings: Settings, spec: RunSpec, *, path: str) -> R
     if config.init:
         job = above.rpartition("/")[0] if above.endswith(("/runs", "/probes")) else directory
         config = replace(config, init=find_source_copy(directory) or find_source_copy(job) or config.init)
+    config = replace(config, basis=find_basis(directory, settings, path, annotations_file=config.annotations_file))
     data = load_run_data(path, config)
     if data.fingerprint != settings["data_fingerprint"]:
         raise InputError(f"{directory} has not finished, and the clips of its dataset have changed; train it again")

@@ -15,7 +15,8 @@ from gblend.config.custom_code import MOVE_TO_MODULE, require_importable
 from gblend.data.batches import training_batches
 from gblend.data.clip_counts import ClipCounts
 from gblend.data.clip_lengths import short_clip_notes
-from gblend.data.run_data import RunData, load_run_data
+from gblend.data.run_clips import FORMER_STATISTICS
+from gblend.data.run_data import RunData, load_run_data, pinned
 from gblend.data.shared_loader import LoaderSettings
 from gblend.data.stored_clip_dataset import StoredClipDataset
 from gblend.errors import InputError
@@ -189,6 +190,8 @@ def make_plan(
     unfinished = [run.spec.method for run in runs if not run.is_finished]
     if unfinished:
         _check_transforms(loaded, config)
+    elif loaded.basis is not None and loaded.basis.counts_removed:  # Its release has stored no such note.
+        logger.warning(f"note: {FORMER_STATISTICS}")
     # New work has holdout clips by now, if it needs them (`gblend.api.settings.training_clips`).
     needing = ["a search"] if test == "hidden" else needing_holdout(unfinished, modalities, config, has_begun=True)
     if loaded.trains_on_heldout and needing:
@@ -213,8 +216,7 @@ def make_plan(
     of_flow = dict.fromkeys(note for network in networks for note in network.flow_notes)
     return Plan(
         data=data,
-        # Labels may be corrected while the runs are trained, and all of them need the same ones.
-        config=replace(config, annotations_file=loaded.annotations_file),
+        config=pinned(config, loaded),
         runs=tuple(runs),
         workers=compute.world_size,
         memory_bytes=max((network.memory_bytes for network in networks), default=0),
@@ -243,7 +245,7 @@ def _plan_run(
     """Return the plan of one run, with its progress so far and its cost."""
     directory, config = directory_of(spec), with_own_settings(spec.method, config)
     settings, checkpoints = run_settings(spec, config, loaded, data), f"{directory}/{STATE_DIRECTORY}"
-    result = finished_run(directory, settings, loaded.checksums)
+    result = finished_run(directory, settings, DatasetLocation.of(data, loaded))
     is_tried_again = result is not None and can_try_again(directory)
     if result is None:
         trained_by = saved_by(checkpoints, identifying_settings(settings_to_keep(directory, settings)))
@@ -257,7 +259,7 @@ def _plan_run(
         if (first := stored.get("micro_batches", 1)) < config.micro_batches:
             logger.warning(f"note: the finished run {directory} is kept, although it began with micro_batches {first}")
         if not read_only and read_location(directory, stored).path != data:
-            write_location(directory, DatasetLocation(path=data, checksums=loaded.checksums))
+            write_location(directory, DatasetLocation.of(data, loaded))
     work = {
         "modalities": len(loaded.modalities),
         "probe_share": 1.0 if loaded.probe_part is None else len(loaded.probe_part) / len(loaded.train),

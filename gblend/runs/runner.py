@@ -133,7 +133,8 @@ class Runner:
         )
         if PRECISE_BN in unchosen_settings(settings):  # The recipe of that version had none.
             settings[PRECISE_BN] = 0
-        finished = finished_run(directory, settings, self.data.checksums)
+        location = DatasetLocation.of(self.data_path, self.data)
+        finished = finished_run(directory, settings, location)
         # Another node may not have downloaded the weights yet, and so lack their checksum.
         settings = json.loads(
             distributed.broadcast_object(json.dumps(settings_to_keep(directory, settings)), device=self.device)
@@ -161,7 +162,7 @@ class Runner:
         sources = []
         if distributed.rank() == 0:
             Store(directory).clear_unfinished("")
-            write_location(directory, DatasetLocation(path=self.data_path, checksums=self.data.checksums))
+            write_location(directory, location)
             write_json(f"{directory}/{CONFIG_FILE}", settings)
             sources = seen_by_sources(self.data, init=self.config.init, data=self.data_path)
         # A program that is older than this rule has opened the clips with today's.

@@ -6,16 +6,18 @@ It is checked before the search starts, so that each problem is one clear error 
 import importlib.util
 import math
 from collections.abc import Mapping
-from dataclasses import dataclass, field, replace
+from dataclasses import dataclass, replace
 from typing import Any, Literal, cast
 
 from gblend.config import ComputeConfig, TrainConfig
 from gblend.config.versions import VERSION
-from gblend.data.clip_index import ClipIndex, resolve_modalities
+from gblend.data.clip_index import ClipIndex
 from gblend.data.run_data import load_run_data, without_test
+from gblend.data.run_source import modalities_of
 from gblend.data.stored_clip_dataset import StoredClipDataset
 from gblend.errors import InputError
 from gblend.methods import find_method
+from gblend.runs.identity.dataset_location import DatasetLocation
 from gblend.schemas.checks import require
 from gblend.search.cuts import default_first_cut
 from gblend.search.near_recipe import UNCUT_TRIALS, points_near_recipe
@@ -57,8 +59,8 @@ class Search:
     seed: int
     """Seed of the search and of the training of every trial. So trials differ only in what was drawn."""
     compute: ComputeConfig
-    checksums: Mapping[str, str] = field(default_factory=dict)
-    """Checksums of the modalities, by which the dataset is known at another path."""
+    location: DatasetLocation | None = None
+    """Checksums of the clips, by which the dataset is known at another path."""
     first_data: str = ""
     """Path of the dataset when the search began, if it has begun. The names of shared runs have a hash of it."""
     first_micro_batches: int | None = None
@@ -109,7 +111,7 @@ class Search:
         """Return the modalities of a trial, which a space may change."""
         if config.modalities == self.recipe.modalities:
             return self.modalities
-        return resolve_modalities(read_dataset_info(self.data), config.modalities)
+        return modalities_of(read_dataset_info(self.data), config)
 
     def scored_clips(self, config: TrainConfig) -> ClipIndex:
         """Return the clips on which a trial with these settings is scored."""

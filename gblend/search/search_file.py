@@ -113,15 +113,15 @@ def notes_on_trials(out: str, trials: Sequence[Trial]) -> list[str]:
     return notes_on_model([read_run(run) for run in runs if exists(f"{run}/{RESULT_FILE}")])
 
 
-def require_same_search(out: str, settings: Mapping[str, Any], checksums: Mapping[str, str] | None = None) -> None:
+def require_same_search(out: str, settings: Mapping[str, Any], location: DatasetLocation | None = None) -> None:
     """Raise `InputError` if the directory has a search with other settings.
 
-    Its dataset may have moved: ``checksums`` belong to the dataset that ``settings`` name.
+    Its dataset may have moved: ``location`` describes the dataset that ``settings`` name.
     """
     if (begun := read_search(out)) is None:
         return
     current = json.loads(json.dumps(dict(settings)))  # Tuples become lists, as in the file.
-    data_change, hint = describe_data_change(out.rstrip("/"), begun.settings, current, checksums or {})
+    data_change, hint = describe_data_change(out.rstrip("/"), begun.settings, current, location)
     before, now = (
         {name: value for name, value in each.items() if name not in NOT_CHOSEN} for each in (begun.settings, current)
     )
@@ -133,9 +133,10 @@ def require_same_search(out: str, settings: Mapping[str, Any], checksums: Mappin
         )
 
 
-def write_search(out: str, settings: Mapping[str, Any], checksums: Mapping[str, str] | None = None) -> None:
+def write_search(out: str, settings: Mapping[str, Any], location: DatasetLocation | None = None) -> None:
     """Write the settings of a search to ``search.json``, and where its dataset is now to ``data.json``."""
     first = begun.settings if (begun := read_search(out)) else {VERSION_KEY: VERSION}
     kept = {name: first[name] for name in (VERSION_KEY, "data", "micro_batches", WEIGHT_CHECKSUMS) if first.get(name)}
-    write_location(out.rstrip("/"), DatasetLocation(path=settings.get("data", ""), checksums=checksums or {}))
+    if location is not None:
+        write_location(out.rstrip("/"), location)
     write_json(f"{out.rstrip('/')}/{SEARCH_FILE}", {**settings, **kept})

@@ -13,7 +13,7 @@ import pyarrow.parquet as pq
 
 from gblend.errors import InputError
 from gblend.schemas.checks import require_columns
-from gblend.schemas.indexes import DATASET_INDEX_FILE
+from gblend.schemas.indexes import DATASET_INDEX_FILE, ORIGIN_COLUMN
 from gblend.schemas.layout import (
     CLIPS_FILE,
     DATASET_FILE,
@@ -47,6 +47,25 @@ def find_dataset_info(data: str) -> DatasetInfo | None:
         return read_dataset_info(data)
     except ValueError:
         return None
+
+
+@dataclass(frozen=True, kw_only=True, slots=True)
+class BegunDataset:
+    """A dataset as a job has found it at its start."""
+
+    data: str
+    index: str
+    """`DatasetInfo.index`, which changes with the shards."""
+
+    def has_changed(self) -> bool:
+        """Whether `gblend preprocess` has changed the shards since, or is making them again."""
+        info = find_dataset_info(self.data)
+        return info is None or info.index != self.index
+
+
+def changed_dataset_error(data: str) -> InputError:
+    """Return the error for a job whose shards another job has made again."""
+    return InputError(f"the dataset {data} has changed since this job began: shards were made again; run the job again")
 
 
 def read_done(store: Store, shard: str) -> ShardDone | None:
@@ -132,6 +151,7 @@ class IndexedFile:
 
     size: int
     sha256: str
+    origin: str
     missing: list[int]
 
 
@@ -147,6 +167,11 @@ def _read_dataset_index(data: str, sha256: str) -> Mapping[tuple[str, str], Inde
         return {}
     rows = pq.ParquetFile(pa.BufferReader(stored)).read(use_threads=False).to_pylist()
     return {
-        (row["shard"], row["file"]): IndexedFile(size=row["bytes"], sha256=row["sha256"], missing=row["missing"])
+        (row["shard"], row["file"]): IndexedFile(
+            size=row["bytes"],
+            sha256=row["sha256"],
+            origin=row.get(ORIGIN_COLUMN, row["sha256"]),
+            missing=row["missing"],
+        )
         for row in rows
     }

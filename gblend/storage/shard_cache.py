@@ -23,12 +23,13 @@ import stat
 import time
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager, suppress
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 
 import pyarrow as pa
 
 from gblend.errors import InputError
 from gblend.process.system import has_locks, lock_file, require_unix, temporary_directory_with_locks, user_id
+from gblend.storage.dataset_files import BegunDataset, changed_dataset_error
 from gblend.storage.open_file import open_file
 from gblend.storage.scratch import is_at, locked
 from gblend.storage.store_errors import NoRangesError
@@ -58,13 +59,19 @@ class StoredFile:
     url: str
     sha256: str
     size: int
+    begun: BegunDataset | None = field(default=None, compare=False)
+    """The dataset when the job began, if the errors can tell whether it has changed."""
 
     def missing_error(self) -> ValueError:
         """Return the error for the case that the file does not exist."""
+        if self.begun is not None and self.begun.has_changed():
+            return changed_dataset_error(self.begun.data)
         return InputError(f"{self.url} is missing; rerun `gblend preprocess`")
 
     def changed_error(self) -> ValueError:
         """Return the error for the case that the file has other contents."""
+        if self.begun is not None and self.begun.has_changed():
+            return changed_dataset_error(self.begun.data)
         return InputError(
             f"{self.url} is not what its shard's done.json says (SHA-256 {self.sha256[:12]}..., {self.size} bytes); "
             "it has changed or is damaged: delete its directory and rerun `gblend preprocess`"

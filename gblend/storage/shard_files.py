@@ -4,21 +4,34 @@
     a remote one that fits into the cache    copies on the disk of the node (`gblend.storage.shard_cache`)
     a larger one, or without a cache         byte ranges (`gblend.storage.range_file`)
 
-`ShardFiles.for_reading` chooses. Copies and byte ranges are checked against the checksums that the shards had when
-they were opened. A plain ``ShardFiles(data)`` reads remote record batches unchecked, which suits a look at a few clips.
+`ShardFiles.for_reading` chooses. A name says nothing about the contents, because another job may make a shard again. So
+copies and byte ranges are checked against the checksums that the shards had when the job began, and a local file
+against the checksum that its ``done.json`` has when the file is opened. A plain ``ShardFiles(data)`` reads remote
+record batches unchecked, which suits a look at a few clips.
 """
 
 import hashlib
+import os
 from collections import deque
-from collections.abc import Callable, Iterable, Iterator, Sequence
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from concurrent.futures import Future
+from contextlib import suppress
 from typing import TypeVar
 
 import pyarrow as pa
 
 from gblend.errors import InputError
 from gblend.schemas.layout import DONE_FILE, DatasetInfo, ShardDone, feature_file
-from gblend.storage.dataset_files import HINT, read_dataset_index, read_done, read_shard_table
+from gblend.schemas.shard_specs import origin_of
+from gblend.storage.dataset_files import (
+    HINT,
+    BegunDataset,
+    IndexedFile,
+    changed_dataset_error,
+    read_dataset_index,
+    read_done,
+    read_shard_table,
+)
 from gblend.storage.files import REQUESTS_IN_FLIGHT, Store, is_local
 from gblend.storage.open_file import open_file
 from gblend.storage.range_file import RangeFile, request_pool
@@ -40,7 +53,10 @@ class ShardFiles:
         """Whether clips are read by checked byte ranges."""
         self.total_bytes = 0
         """Size of the remote files that `for_reading` chose for."""
-        self._checksums: dict[tuple[str, str], tuple[int, str]] = {}
+        self._index: Mapping[tuple[str, str], IndexedFile] = {}
+        self._begun: BegunDataset | None = None
+        self._of_shards: dict[tuple[str, str], IndexedFile] = {}
+        self._checked: dict[tuple[str, str], tuple[int, ...]] = {}
 
     @classmethod
     def for_reading(
@@ -53,11 +69,10 @@ class ShardFiles:
     ) -> "ShardFiles":
         """Choose how to read some modalities: of the given shards, or else of all."""
         files = cls(data, cache)
+        names = list(shards) or [shard.name for shard in info.shards if shard.clips]
+        files.expect(info, modalities, names)
         if files.is_local:
             return files
-        index = read_dataset_index(data, info)
-        files._checksums = {key: (entry.size, entry.sha256) for key, entry in index.items()}
-        names = list(shards) or [shard.name for shard in info.shards if shard.clips]
         sizes = files.map(lambda shard: sum(files.stored(shard, feature_file(m)).size for m in modalities), names)
         files.total_bytes = sum(sizes)
         files.by_ranges = cache is None or files.total_bytes > cache.limit_bytes
@@ -69,6 +84,21 @@ class ShardFiles:
         files = cls(data)
         files.by_ranges = not files.is_local
         return files
+
+    def expect(self, info: DatasetInfo, modalities: Sequence[str] = (), shards: Iterable[str] = ()) -> None:
+        """Remember the checksums in the index of a dataset, and those that it lacks of some modalities and shards."""
+        if self._begun is None:
+            self._begun = BegunDataset(data=self.data, index=info.index)
+            self._index = read_dataset_index(self.data, info)
+
+        def remember(shard: str) -> None:
+            with suppress(InputError):  # Local files are read without it, and the reader of a remote one says so.
+                for name in modalities:
+                    self._entry(shard, feature_file(name))
+
+        files = [feature_file(name) for name in modalities]
+        unknown = [shard for shard in shards if any((shard, file) not in self._index for file in files)]
+        deque(self.map(remember, unknown), maxlen=0)
 
     @property
     def copies(self) -> ShardCache | None:
@@ -111,12 +141,35 @@ class ShardFiles:
             if self.is_local:
                 # The file is closed and stays mapped: a large dataset has more files than a process may have open.
                 with pa.memory_map(Store(path).root) as source:
+                    self._require_expected(shard, file, os.fstat(source.fileno()))
                     return pa.ipc.open_file(pa.BufferReader(source.read_buffer()), options=options)
             return pa.ipc.open_file(pa.PythonFile(open_file(path), mode="r"), options=options)
         except FileNotFoundError:
+            if self._has_changed():
+                raise changed_dataset_error(self.data) from None
             raise InputError(f"{path} is missing; {HINT}") from None
         except pa.ArrowInvalid as error:
             raise InputError(f"{path} is not a whole Arrow file ({error}); {HINT}") from None
+
+    def _require_expected(self, shard: str, file: str, status: os.stat_result) -> None:
+        """Raise `InputError` if a local file that was just opened is not the one that the job began with.
+
+        A writer takes a file out of ``done.json`` before it replaces it. Large datasets open a file for nearly every
+        sample, so ``done.json`` is read again only for another file under the name.
+        """
+        expected = self._index.get((shard, file)) or self._of_shards.get((shard, file))
+        version = (status.st_ino, status.st_mtime_ns, status.st_size)
+        if expected is None or self._checked.get((shard, file)) == version:
+            return
+        done = None
+        with suppress(InputError):  # Readers need only the other files, so a copy may lack it.
+            done = read_done(Store(self.data), shard)
+        if self._has_changed() if done is None else done.checksums.get(file) != expected.sha256:
+            raise changed_dataset_error(self.data)
+        self._checked[shard, file] = version
+
+    def _has_changed(self) -> bool:
+        return self._begun is not None and self._begun.has_changed()
 
     def read_table(self, shard: str, file: str) -> pa.Table:
         """Read a whole file. A remote one takes one request."""
@@ -135,23 +188,34 @@ class ShardFiles:
 
     def stored(self, shard: str, file: str) -> StoredFile:
         """Return the size and checksum of a file, from the index of the dataset or else from ``done.json``."""
-        if (shard, file) not in self._checksums:
-            done = self._read_done(shard)
-            for name, sha256 in done.checksums.items():
-                self._checksums.setdefault((shard, name), (done.sizes[name], sha256))
-            if file not in done.checksums:
-                raise InputError(f"{self.path(shard, DONE_FILE)} does not name {file}; {HINT}")
-        size, sha256 = self._checksums[shard, file]
-        return StoredFile(url=self.path(shard, file), sha256=sha256, size=size)
+        entry = self._entry(shard, file)
+        return StoredFile(url=self.path(shard, file), sha256=entry.sha256, size=entry.size, begun=self._begun)
 
-    def modality_checksums(self, info: DatasetInfo, modalities: Sequence[str]) -> dict[str, str]:
-        """Return a SHA-256 of the stored bytes of each modality, from ``done.json``; empty if a shard lacks that."""
-        shards = [shard.name for shard in info.shards if shard.clips]
+    def modality_checksums(
+        self, info: DatasetInfo, modalities: Sequence[str], shards: Iterable[str] | None = None
+    ) -> dict[str, str]:
+        """Return a SHA-256 of the stored values of each modality; empty if a shard lacks ``done.json``.
+
+        It covers the given shards, or else all. Erasing clips from a shard does not change it.
+        """
+        shards = [shard.name for shard in info.shards if shard.clips] if shards is None else list(shards)
         try:
-            of_files = {m: [self.stored(shard, feature_file(m)).sha256 for shard in shards] for m in modalities}
+            of_files = {m: [self._entry(shard, feature_file(m)).origin for shard in shards] for m in modalities}
         except InputError:  # Local files are read without it.
             return {}
         return {name: hashlib.sha256(" ".join(sorted(each)).encode()).hexdigest() for name, each in of_files.items()}
+
+    def _entry(self, shard: str, file: str) -> IndexedFile:
+        if (shard, file) in self._index:
+            return self._index[shard, file]
+        if (shard, file) not in self._of_shards:
+            done = self._read_done(shard)
+            for name, sha256 in done.checksums.items():
+                entry = IndexedFile(size=done.sizes[name], sha256=sha256, origin=origin_of(done, name), missing=[])
+                self._of_shards.setdefault((shard, name), entry)
+            if file not in done.checksums:
+                raise InputError(f"{self.path(shard, DONE_FILE)} does not name {file}; {HINT}")
+        return self._of_shards[shard, file]
 
     def _read_done(self, shard: str) -> ShardDone:
         done = read_done(Store(self.data), shard)

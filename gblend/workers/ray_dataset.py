@@ -10,9 +10,11 @@ import ray.data
 from gblend.data.decoded_clip import decode_clip
 from gblend.data.export_source import ExportSource, label_column
 from gblend.data.shard_reader import ClipReader
+from gblend.data.stored_clip import decode_clip_rows
 from gblend.schemas import DatasetInfo
 from gblend.schemas.checks import require_one_of
 from gblend.schemas.heads import tasks_by_key
+from gblend.storage.dataset_files import changed_dataset_error
 from gblend.storage.shard_files import ShardFiles
 
 
@@ -47,7 +49,11 @@ def _decode_shard(
 ) -> Iterator[dict[str, Any]]:
     reader = ClipReader(ShardFiles.by_checked_ranges(data), info, modalities)
     for position, row in pickle.loads(task["clips"]).items():
-        clip = decode_clip(reader.read(task["shard"], position), info.features)
+        stored = reader.read_rows(task["shard"], position, modalities)
+        # Ray reads when the rows are used, which may be long after the driver has listed them.
+        if any(batch["clip_id"][0].as_py() != row["clip_id"] for batch in stored.values()):
+            raise changed_dataset_error(data)
+        clip = decode_clip(decode_clip_rows(stored, info.columns), info.features)
         for name in modalities:
             values = clip.columns.get(name) if name in info.columns else getattr(clip, name)
             row |= {name: _empty(name, info) if values is None else values, f"has_{name}": values is not None}

@@ -143,6 +143,11 @@ def digest_local(folder: str, uris: Iterable[str], *, follow_links: bool, only_s
     return {uri: each for uri, each in zip(names, digests, strict=True) if each is not None}
 
 
+def covers_file(path: str) -> bool:
+    """Whether a local file is so small that its samples are all of its bytes."""
+    return os.path.isfile(path) and os.path.getsize(path) <= 2 * SAMPLE_BYTES
+
+
 def _digest_file(path: str, uri: str, *, only_samples: bool) -> Digest:
     with open(path, "rb") as file:
         size, samples = os.fstat(file.fileno()).st_size, b""

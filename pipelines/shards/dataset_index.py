@@ -7,8 +7,9 @@ import numpy as np
 import pyarrow as pa
 
 from gblend.schemas.features import FeatureSpec
-from gblend.schemas.indexes import DATASET_INDEX_SCHEMA
+from gblend.schemas.indexes import DATASET_INDEX_SCHEMA, ORIGIN_COLUMN
 from gblend.schemas.layout import CLIPS_FILE, ShardDone, feature_file
+from gblend.schemas.shard_specs import origin_of
 from gblend.schemas.tables import has_modality
 from gblend.storage.dataset_files import read_shard_table
 from gblend.storage.files import Store
@@ -31,4 +32,7 @@ def index_of_shards(store: Store, features: FeatureSpec, shards: Mapping[str, Sh
         ]
 
     rows = [row for of_shard in ShardFiles(store.url).map(rows_of, shards) for row in of_shard]
-    return pa.Table.from_pylist(rows, DATASET_INDEX_SCHEMA)
+    index = pa.Table.from_pylist(rows, DATASET_INDEX_SCHEMA)
+    origins = [origin_of(shards[row["shard"]], row["file"]) for row in rows]
+    has_copies = origins != [row["sha256"] for row in rows]
+    return index.append_column(ORIGIN_COLUMN, pa.array(origins)) if has_copies else index

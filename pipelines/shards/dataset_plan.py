@@ -1,20 +1,22 @@
-"""Compares a job with the dataset in its output directory: the shards to keep or write, and changed annotations.
+"""Compares a job with the dataset in its output directory, and plans the shards to keep, to complete or to write.
 
 A finished shard stays if it was made with the same settings. It may hold clips that the manifest no longer has, and
 other annotations than the manifest: the dataset has its annotations beside the shards. While ``dataset.json`` exists, a
 job only adds modalities to the shards that it names. New clips, and failed clips that may succeed now, go to additional
-shards. So the dataset stays readable until ``dataset.json`` is replaced. The only file that is replaced before
-that is ``rgb.arrow`` of a shard with wrong colors (`gblend.pipelines.shards.color_repair`).
+shards, and a shard with changed or erased clips is replaced by a copy (`gblend.pipelines.shards.plan_copies`). So the
+dataset stays readable until ``dataset.json`` is replaced. The only file that is replaced before that is ``rgb.arrow``
+of a shard with wrong colors (`gblend.pipelines.shards.color_repair`).
+
+Shards with other settings are made again in their place, so that a dataset does not need its space twice, unless they
+have added modalities to keep. ``dataset.json`` is removed before that.
 
 The driver looks at all shards before a job begins, and the task that writes a shard looks at it again, because a task
 of a stopped job may have finished it in the meantime.
 """
 
-import logging
-from collections.abc import Mapping
+from collections.abc import Collection, Mapping, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from dataclasses import dataclass, field, replace
-from typing import Any
 
 import numpy as np
 import pyarrow as pa
@@ -22,10 +24,8 @@ from jaxtyping import Bool, Int
 
 from gblend.errors import InputError
 from gblend.pipelines.manifest import CheckedManifest
-from gblend.pipelines.media.copies import MAX_ENTRIES
-from gblend.pipelines.media.digests import Digest
-from gblend.pipelines.media.remote_files import ListedFile
 from gblend.pipelines.settings import PreprocessConfig
+from gblend.pipelines.shards.changed_media import ComparedMedia, compare_media, files_of
 from gblend.pipelines.shards.cold_storage import require_restored
 from gblend.pipelines.shards.color_repair import is_being_repaired
 from gblend.pipelines.shards.finished_shards import (
@@ -33,29 +33,26 @@ from gblend.pipelines.shards.finished_shards import (
     FinishedShard,
     add_stored_modalities,
     adopt_format,
+    choose_rows,
     clips_to_retry,
     find_differences,
-    find_newer_media,
     is_made_of,
+    is_stored,
     is_whole,
     match_clips,
     read_ledgers,
     stored_modalities,
 )
-from gblend.pipelines.shards.media_digests import compare_digests
-from gblend.pipelines.shards.plan import ShardPlan, is_shard_name, plan_shards, shard_index
-from gblend.pipelines.shards.tensors import find_changed_features
+from gblend.pipelines.shards.plan import ShardPlan, is_shard_name, place_of, plan_shards, shard_index
+from gblend.pipelines.shards.plan_copies import plan_copies
 from gblend.schemas.features import FeatureSpec
 from gblend.schemas.indexes import DATASET_INDEX_FILE
-from gblend.schemas.layout import DATASET_FILE, DONE_FILE, DatasetInfo
-from gblend.schemas.tables import AUDIO_URI, FRAME_RATE, SPLITS, own_columns, pc
-from gblend.schemas.task import Task, class_names
+from gblend.schemas.layout import DATASET_FILE, DONE_FILE, DatasetInfo, ShardDone
+from gblend.schemas.shard_specs import COPY_KEY, added_modalities
+from gblend.schemas.tables import AUDIO_URI, FRAME_RATE, SPLITS
 from gblend.storage.dataset_files import find_dataset_info, find_done
 from gblend.storage.files import Store
-from gblend.storage.upgrades import stored_annotations
 from gblend.storage.wrong_colors import find_wrong_rows, has_h264, listed_rows
-
-logger = logging.getLogger(__name__)
 
 
 class ChangedDatasetError(InputError):
@@ -88,101 +85,110 @@ class DatasetPlan:
     """Every shard of the dataset after the job, in order."""
     unused: list[str]
     """Shards that the dataset will not need. They are removed after the job."""
-    digests: Mapping[str, Digest] = field(default_factory=dict)
-    """Digests of the media files, by path (`gblend.pipelines.shards.media_digests`)."""
-    checksums: Mapping[str, str] = field(default_factory=dict)
-    """What a store lists for the files, by path, if they are few enough to look for copies."""
-    newer_media: tuple[str, ...] = ()
-    """Media files that have changed since their clips were made. The job makes these clips again if
-    ``config.on_change`` is "redo"."""
+    media: ComparedMedia = field(default_factory=ComparedMedia)
+    outdated_files: tuple[str, ...] = ()
+    """Files that have changed since their clips were made. The job makes these clips again if ``config.on_change`` is
+    "redo"."""
+    removed_clips: int = 0
+    """Number of stored clips that the manifest does not use, before the job."""
 
     @property
     def todo(self) -> list[ShardPlan]:
         """The shards to write or to complete."""
-        return [plan for plan in self.shards if plan.work != "keep"]
+        return [plan for plan in self.shards if not plan.stays]
+
+    @property
+    def only_copies(self) -> bool:
+        """Whether the job reads no media file."""
+        return all(plan.work == "keep" and not plan.decodes_all_modalities for plan in self.shards)
+
+    @property
+    def copied_bytes(self) -> int:
+        """About how many bytes the copies of shards have."""
+        sources = [plan.finished for plan in self.shards if plan.copy is not None and plan.finished is not None]
+        return sum(
+            sum(shard.done.sizes.values()) * int(is_stored(shard.ledger).sum()) // max(1, shard.done.clips)
+            for shard in sources
+        )
 
 
-def plan_dataset(manifest: CheckedManifest, config: PreprocessConfig) -> DatasetPlan:
-    """Plan the shards of a dataset around the existing shards in the output directory, without changing any file."""
+def plan_dataset(manifest: CheckedManifest, config: PreprocessConfig, *, has_media: bool = True) -> DatasetPlan:
+    """Plan the shards of a dataset around the existing shards in the output directory, without changing any file.
+
+    Without ``has_media``, the root of the media files is gone. Nothing is compared with it, or tried again.
+    """
     store = Store(config.out)
-    # The directories are listed, because a killed run has written no dataset.json.
-    present = [f"{split}/{name}" for split in SPLITS for name in store.directories(split)]
-    present = [name for name in present if is_shard_name(name)]
-    with ThreadPoolExecutor(THREADS) as pool:
-        found = dict(zip(present, pool.map(lambda name: find_done(store, name), present), strict=True))
-    documents = {name: done for name, done in found.items() if done is not None}
+    info = find_dataset_info(store.url)
+    named = {shard.name for shard in info.shards} if info is not None else set[str]()
+    present, documents, unpublished = _find_shards(store, named)
     features = adopt_format(config.features, documents.values())
     if config.on_change == "redo" and not features.rules.is_kept_by_redo:
         features = config.features
     for done in documents.values():
         features = add_stored_modalities(features, done)
     conflicts = {name: lines for name, done in documents.items() if (lines := find_differences(done, features))}
-    changed: dict[str, list[str]] = {}
-    if not config.features.modalities:
-        changed = find_changed_features(store, documents, config)
-        conflicts |= changed
     if conflicts and config.on_change == "refuse":
-        how = "with other settings"
         hint = "repeat the settings it was made with, write to another directory, or replace it with --on-change redo"
-        if changed:
-            how, conflicts = "from other features", changed
-            hint = "write to another directory, or make such shards again with --on-change redo"
-        name, differences = next(iter(conflicts.items()))
-        more = f" (and {len(conflicts) - 1} more shards)" if len(conflicts) > 1 else ""
-        raise ChangedDatasetError(f"{config.out} was made {how}: shard {name}{more}: {'; '.join(differences)}", hint)
-    finished = read_ledgers(store, {name: done for name, done in documents.items() if name not in conflicts})
-    paired = AUDIO_URI in manifest.table.column_names
-    if config.features.modalities:
-        media = _changed_media(store, manifest, config, finished)
-    else:
-        media = _feature_files(manifest, config)
-    newer = media.newer
-    if config.on_change == "redo":
-        changed |= newer
-        finished = {name: shard for name, shard in finished.items() if name not in newer}
-    info = find_dataset_info(store.url)
-    named = {shard.name for shard in info.shards} if info is not None else set()
+        raise _made_otherwise(config, "with other settings", conflicts, hint)
+    stored = read_ledgers(store, documents)
+    media = compare_media(store, manifest, config, stored) if has_media else ComparedMedia()
+    finished = {name: shard for name, shard in stored.items() if name not in conflicts or added_modalities(shard.done)}
 
-    of_dataset = {name: shard for name, shard in finished.items() if name in named}
+    def to_retry(shard: FinishedShard) -> Bool[np.ndarray, " rows"]:
+        if not has_media or shard.name in conflicts:
+            return np.zeros(shard.ledger.num_rows, dtype=bool)
+        return clips_to_retry(store, shard, config, replaced=media.replaced)
+
     with ThreadPoolExecutor(THREADS) as pool:  # Some of their files are read for that.
-        masks = pool.map(lambda shard: clips_to_retry(store, shard, config, replaced=media.replaced), finished.values())
-        retries = dict(zip(finished, masks, strict=True))
-    held, plans = _plan_around(store, manifest, config, features, of_dataset, retries)
-    resumed = {p.name for p in plans if p.name in finished and is_made_of(finished[p.name], manifest, p.positions)}
+        retries = dict(zip(finished, pool.map(to_retry, finished.values()), strict=True))
+    matched = match_clips(store, manifest, stored)
+
+    def plan_around(names: Collection[str]) -> tuple[list[ShardPlan], list[ShardPlan]]:
+        shards = {name: shard for name, shard in finished.items() if name in names}
+        return _plan_around(manifest, config, features, shards, choose_rows(shards, matched, retries))
+
+    held, plans = plan_around(named)
+    current = finished.keys() - conflicts.keys() - media.outdated.keys()
+    resumed = {p.name for p in plans if p.name in current and is_made_of(finished[p.name], manifest, p.positions)}
     if {name for name, shard in finished.items() if shard.done.clips} - named - resumed:
         # The manifest has changed since a job was stopped. Its shards are as good as those of a finished dataset.
-        held, plans = _plan_around(store, manifest, config, features, finished, retries)
+        held, plans = plan_around(finished)
         resumed = set[str]()
-    if held and config.on_change == "refuse" and not any((plan.positions >= 0).any() for plan in held):
-        audio = " with their audio files" if paired else ""
-        rates = " at their frame rates" if FRAME_RATE in manifest.table.column_names else ""
-        raise ChangedDatasetError(
-            f"{config.out} has none of the clips of {config.manifest}{audio}{rates}",
-            "write to another directory, or replace it with --on-change redo",
-        )
-    shards = [*held]
+    outdated_files = _outdated_files(config, media, held, matched)
+    if config.on_change == "refuse":
+        _require_some_clip(manifest, config, held)
+    removed_clips = sum(int((is_stored(finished[p.name].ledger) & (p.positions < 0)).sum()) for p in held)
+    # Shards without a clip in use stay, so that clips can be left out and put back in seconds.
+    keeps_unused = config.on_change == "refuse" and not config.erase_removed
+    shards = [p for p in held if (p.positions >= 0).any() or (keeps_unused and finished[p.name].done.clips)]
     for plan in plans:
-        if plan.name in changed:
-            shards.append(replace(plan, work="repeat"))
-        elif plan.name in resumed:
+        if plan.name in resumed:
             as_it_is = _plan_finished(finished[plan.name], plan.positions, features)
             # A shard that lacks modalities is completed even if a failed clip may succeed now: making it again would
             # replace what is stored.
             repeats = as_it_is.work == "keep" and retries[plan.name].any()
             shards.append(replace(plan, work="repeat") if repeats else as_it_is)
         else:
-            shards.append(plan)
+            is_outdated = plan.name in media.outdated or plan.name in unpublished
+            shards.append(replace(plan, work="repeat") if is_outdated else plan)
     if has_h264(features):
         examined = set[str]() if info is None or info.wrong_color_clips is None else named
         with ThreadPoolExecutor(THREADS) as pool:
-            shards = list(pool.map(lambda plan: _with_repair(store, plan, is_examined=plan.name in examined), shards))
-    if media.cold:
-        todo = (
-            manifest.table["uri"].take(p.positions[p.positions >= 0])
-            for p in shards
-            if p.work not in ("keep", "repair")
+            shards = list(
+                pool.map(lambda plan: _with_repair(store, plan, features, is_examined=plan.name in examined), shards)
+            )
+    shards = plan_copies(shards, manifest, replace(config, features=features), media, taken=documents)
+    if info is not None and info.partial_columns and any(plan.copy is not None for plan in shards):
+        raise InputError(
+            f"`gblend column --name {info.partial_columns[0]}` was stopped on {config.out}; repeat that command first"
         )
-        uris, allowed = [uri for each in todo for uri in each.to_pylist()], config.max_error_rate * len(manifest.table)
+    to_decode = np.concatenate(
+        [np.zeros(0, np.int64), *(plan.positions_to_decode for plan in shards if plan.work != "repair")]
+    )
+    if config.on_change == "redo" and features.modalities:
+        _require_files(manifest, config, media, to_decode, stored=stored, matched=matched)
+    if media.cold:
+        uris, allowed = manifest.table["uri"].take(to_decode).to_pylist(), config.max_error_rate * len(manifest.table)
         require_restored(config.media, uris, cold=media.cold, allowed=allowed)
     planned = {plan.name for plan in shards}
     return DatasetPlan(
@@ -191,98 +197,132 @@ def plan_dataset(manifest: CheckedManifest, config: PreprocessConfig) -> Dataset
         store=store,
         features=features,
         info=info,
-        shards=sorted(shards, key=lambda plan: (SPLITS.index(plan.split), shard_index(plan.name))),
+        shards=sorted(shards, key=lambda plan: (SPLITS.index(plan.split), *_sort_key(plan))),
         unused=[name for name in present if name not in planned],
-        digests=media.digests,
-        checksums=media.checksums,
-        newer_media=tuple(sorted({file for files in newer.values() for file in files})),
+        media=media,
+        outdated_files=outdated_files,
+        removed_clips=removed_clips,
     )
 
 
-@dataclass(frozen=True, kw_only=True, slots=True)
-class _Media:
-    """The media files of a manifest, as they are now."""
+def _find_shards(store: Store, named: Collection[str]) -> tuple[list[str], dict[str, ShardDone], set[str]]:
+    """Return the directories of all shards, ``done.json`` of the finished ones, and the copies that are unpublished.
 
-    digests: dict[str, Digest] = field(default_factory=dict)
-    checksums: dict[str, str] = field(default_factory=dict)
-    newer: dict[str, list[str]] = field(default_factory=dict)
-    """By shard, the files that have changed or may have."""
-    replaced: set[str] = field(default_factory=set)
-    cold: set[str] = field(default_factory=set)
-    """Files in a storage class for archives."""
+    Such a copy may lack what its source has got since, so it does not count as finished. The shards that
+    ``dataset.json`` names come first, so that they keep their clips if a killed job has left their sources.
+    """
+    # The directories are listed, because a killed run has written no dataset.json.
+    present = [f"{split}/{name}" for split in SPLITS for name in store.directories(split)]
+    present = [name for name in present if is_shard_name(name)]
+    with ThreadPoolExecutor(THREADS) as pool:
+        found = dict(zip(present, pool.map(lambda name: find_done(store, name), present), strict=True))
+    documents = {name: done for name, done in found.items() if done is not None}
+    copies = {name for name, done in documents.items() if COPY_KEY in done.specs and name not in named}
+    # Copies from another dataset, or whose source is gone, are shards like any other.
+    places = {(name.partition("/")[0], place_of(name, documents[name])) for name in named if name in documents}
+    unpublished = {name for name in copies if (name.partition("/")[0], place_of(name, documents[name])) in places}
+    order = sorted(
+        documents.keys() - unpublished,
+        key=lambda name: (
+            name not in named,
+            SPLITS.index(name.partition("/")[0]),
+            place_of(name, documents[name]),
+            name,
+        ),
+    )
+    return present, {name: documents[name] for name in order}, unpublished
 
 
-def _feature_files(manifest: CheckedManifest, config: PreprocessConfig) -> _Media:
-    """Return the checksums of files of features. They need no digests: `find_changed_features` compares them."""
-    uris = pc.unique(manifest.table["uri"])
-    if not config.media.lists_checksums or len(uris) > MAX_ENTRIES:
-        return _Media()
-    return _Media(checksums=_checksums(manifest, config.media.listed_files(uris.to_pylist())))
+def _sort_key(plan: ShardPlan) -> tuple[int, int]:
+    source = plan.finished
+    place = shard_index(plan.name) if source is None else place_of(source.name, source.done)
+    return place, shard_index(plan.name)
 
 
-def _checksums(manifest: CheckedManifest, listed: Mapping[str, ListedFile]) -> dict[str, str]:
-    """Return the checksums that a store lists; none if there are too many files to look for copies."""
-    if not listed or pc.count_distinct(manifest.table["uri"]).as_py() > MAX_ENTRIES:
-        return {}
-    return {uri: file.checksum for uri, file in listed.items()}
+def _made_otherwise(
+    config: PreprocessConfig, how: str, differences: Mapping[str, list[str]], hint: str
+) -> ChangedDatasetError:
+    name, lines = next(iter(differences.items()))
+    more = f" (and {len(differences) - 1} more shards)" if len(differences) > 1 else ""
+    return ChangedDatasetError(f"{config.out} was made {how}: shard {name}{more}: {'; '.join(lines)}", hint)
 
 
-def _changed_media(
-    store: Store, manifest: CheckedManifest, config: PreprocessConfig, finished: dict[str, FinishedShard]
-) -> _Media:
-    """Compare the media files with the files that the finished shards were made from."""
-    columns = [name for name in ("uri", AUDIO_URI) if name in manifest.table.column_names]
-    uris = [uri for name in columns for uri in pc.unique(manifest.table[name].drop_null()).to_pylist()]
-    media = config.media
-    listed = media.listed_files(uris)  # A store is listed once, for digests, checksums and storage classes.
-    digests = media.digests(uris) if media.is_local else {uri: file.digest for uri, file in listed.items()}
-    replaced, moved = compare_digests(store, digests)
-    if finished and moved:
-        logger.warning(
-            f"note: {moved} files were in another kind of store when {config.out} was made, so their contents are not "
-            "compared; if they are other files, write to another directory"
-        )
-    newer = find_newer_media(store, finished, media, with_audio_files=len(columns) > 1, replaced=replaced)
-    stale = replaced & {file for files in newer.values() for file in files}
-    for ledger in (finished[name].ledger for name in finished if stale):
-        # A file with failed clips has probably been completed, which `clips_to_retry` follows.
-        stale -= {*ledger["uri"].filter(pa.array(~is_whole(ledger))).to_pylist()}
+def _outdated_files(
+    config: PreprocessConfig, media: ComparedMedia, held: Sequence[ShardPlan], matched: Mapping[str, np.ndarray]
+) -> tuple[str, ...]:
+    """Return `DatasetPlan.outdated_files`. Other contents are an error, unless the job is to make their clips again."""
+    files, differences = set[str](), dict[str, list[str]]()
+    positions = {plan.name: plan.positions for plan in held}
+    for name, outdated in media.outdated.items():
+        is_erased = config.erase_removed and name in positions
+        own = [uris for row, uris in outdated.files.items() if not is_erased or positions[name][row] >= 0]
+        files.update(uri for uris in own for uri in uris)
+        if own and outdated.difference:
+            differences[name] = [outdated.difference]
+    if config.on_change == "refuse" and differences:
+        hint = "write to another directory, or make such shards again with --on-change redo"
+        raise _made_otherwise(config, "from other features", differences, hint)
+    stale = files & media.replaced
+    for shard in (plan.finished for plan in held if stale and plan.finished is not None):
+        # A file with failed clips in the manifest has probably been completed, which `clips_to_retry` follows.
+        is_failed = ~is_whole(shard.ledger) & (matched[shard.name] >= 0)
+        stale -= {*shard.ledger["uri"].filter(pa.array(is_failed)).to_pylist()}
     if config.on_change == "refuse" and stale:
         raise ChangedDatasetError(
             f"{config.out} was made from other files with the same names: {len(stale)}, such as {min(stale)}",
             "write to another directory, or make their shards again with --on-change redo",
         )
-    cold = {uri for uri, file in listed.items() if file.is_cold}
-    return _Media(digests=digests, checksums=_checksums(manifest, listed), newer=newer, replaced=replaced, cold=cold)
+    return tuple(sorted(files))
+
+
+def _require_some_clip(manifest: CheckedManifest, config: PreprocessConfig, held: Sequence[ShardPlan]) -> None:
+    """Refuse a manifest that has none of the clips of a dataset, because ``out`` is then a mistake."""
+    has_clips = any(plan.finished is not None and plan.finished.done.clips for plan in held)
+    if has_clips and not any((plan.positions >= 0).any() for plan in held):
+        audio = " with their audio files" if AUDIO_URI in manifest.table.column_names else ""
+        rates = " at their frame rates" if FRAME_RATE in manifest.table.column_names else ""
+        raise ChangedDatasetError(
+            f"{config.out} has none of the clips of {config.manifest}{audio}{rates}",
+            "write to another directory, or replace it with --on-change redo",
+        )
+
+
+def _require_files(
+    manifest: CheckedManifest,
+    config: PreprocessConfig,
+    media: ComparedMedia,
+    to_decode: Int[np.ndarray, " clips"],
+    *,
+    stored: Mapping[str, FinishedShard],
+    matched: Mapping[str, np.ndarray],
+) -> None:
+    """Refuse to decode a stored clip again whose file is gone. A web server does not tell that."""
+    if not len(to_decode) or not stored or Store(config.videos).is_web:
+        return
+    lost = np.intersect1d(
+        to_decode, np.concatenate([matched[name][is_stored(shard.ledger)] for name, shard in stored.items()])
+    )
+    if gone := [uri for uri in files_of(manifest.table.take(lost)) if uri not in media.digests]:
+        raise ChangedDatasetError(
+            f"{config.out} has clips that must be decoded again, and {len(gone)} of their files cannot be read, such "
+            f"as {gone[0]}",
+            "put these back, or take their clips out of the manifest",
+        )
 
 
 def _plan_around(
-    store: Store,
     manifest: CheckedManifest,
     config: PreprocessConfig,
     features: FeatureSpec,
-    finished: dict[str, FinishedShard],
-    retries: Mapping[str, Bool[np.ndarray, " rows"]],
+    finished: Mapping[str, FinishedShard],
+    positions: Mapping[str, Int[np.ndarray, " _"]],
 ) -> tuple[list[ShardPlan], list[ShardPlan]]:
-    """Return these finished shards, and the shards to write for the clips that they do not hold.
-
-    Shards of which the dataset uses no clip stay too, so that clips can be left out and put back in seconds, unless
-    ``config.on_change`` is "redo".
-    """
-    held, missing = [], np.ones(manifest.table.num_rows, dtype=bool)
-    for name, positions in match_clips(store, manifest, finished).items():
-        shard = finished[name]
-        positions = np.where(retries[name], -1, positions)
-        is_used, plan = positions >= 0, _plan_finished(shard, positions, features)
-        if config.on_change == "redo":
-            # A shard that was made from other rows cannot be made again if a clip can no longer be decoded.
-            stays = is_used.all() if plan.work == "extend" else is_used.any()
-        else:
-            stays = is_used.any() or shard.done.clips > 0
-        if stays:
-            held.append(plan)
-            missing[positions[is_used]] = False
-    return held, plan_shards(manifest, clips_per_shard=config.clips_per_shard, held=~missing, taken=finished)
+    """Return these finished shards, and the shards to write for the clips that they do not hold."""
+    held, is_held = [], np.zeros(manifest.table.num_rows, dtype=bool)
+    for name, shard in finished.items():
+        held.append(_plan_finished(shard, positions[name], features))
+        is_held[positions[name][positions[name] >= 0]] = True
+    return held, plan_shards(manifest, clips_per_shard=config.clips_per_shard, held=is_held, taken=finished)
 
 
 def _plan_finished(shard: FinishedShard, positions: Int[np.ndarray, " rows"], features: FeatureSpec) -> ShardPlan:
@@ -297,12 +337,12 @@ def _plan_finished(shard: FinishedShard, positions: Int[np.ndarray, " rows"], fe
     )
 
 
-def _with_repair(store: Store, plan: ShardPlan, *, is_examined: bool) -> ShardPlan:
+def _with_repair(store: Store, plan: ShardPlan, features: FeatureSpec, *, is_examined: bool) -> ShardPlan:
     """Add the repair of wrong colors to the plan of a finished shard that needs it.
 
     ``is_examined`` tells that an earlier job has looked at the shard, so that its ``done.json`` lists such clips.
     """
-    if plan.finished is None:
+    if plan.finished is None or find_differences(plan.finished.done, features):
         return plan
     done = plan.finished.done
     listed = listed_rows(done)
@@ -322,54 +362,12 @@ def remove_outdated(dataset_plan: DatasetPlan) -> None:
     if info is not None and any(plan.wrong_color_rows for plan in dataset_plan.shards):
         # The index has the checksums of the files to replace. Without it, readers take those of each done.json.
         dataset_plan.store.remove(DATASET_INDEX_FILE)
-    if any(plan.name in named and plan.finished is None for plan in dataset_plan.shards):
+    if any(
+        plan.name in named and (plan.finished is None or find_differences(plan.finished.done, dataset_plan.features))
+        for plan in dataset_plan.todo
+    ):
         # Without dataset.json nobody reads a dataset while its shards change.
         dataset_plan.store.remove(DATASET_FILE)
     for plan in dataset_plan.shards:
         if plan.work == "repeat":
             dataset_plan.store.remove(f"{plan.name}/{DONE_FILE}")
-
-
-def find_changes(store: Store, info: DatasetInfo, manifest: CheckedManifest) -> list[str]:
-    """Return a line for every column of the annotations that changes, and for clips that are added or left out."""
-    old, old_tasks = stored_annotations(store, info), info.tasks
-    rows = pc.index_in(manifest.table["clip_id"].combine_chunks(), value_set=old["clip_id"].combine_chunks())
-    before, now = old.take(rows.drop_null()), manifest.table.filter(rows.is_valid())
-    own_before, own_now = own_columns(before, old_tasks), manifest.columns
-    own_now = own_now.filter(rows.is_valid()) if own_now.num_columns else own_now
-    pairs = {name: (before[name], now[name]) for name in ("split", "group", "uri")}
-    pairs |= {name: (_as_text(before, name, 0), _as_text(now, name, 0)) for name in ("start_s", "end_s")}
-    for name in dict.fromkeys(task.column for task in (*manifest.tasks, *old_tasks)):
-        pairs[name] = (_class_names(before, old_tasks, name), _class_names(now, manifest.tasks, name))
-    for name in dict.fromkeys((*own_now.column_names, *own_before.column_names)):
-        pairs[name] = (_as_text(own_before, name, now.num_rows), _as_text(own_now, name, now.num_rows))
-    lines = []
-    has_annotations = before["group"].is_valid().to_numpy()
-    for name, columns in pairs.items():
-        first, second = (pc.fill_null(column, "") for column in columns)
-        differs = np.flatnonzero(pc.not_equal(first, second).to_numpy(zero_copy_only=False) & has_annotations)
-        if len(differs):
-            clip = now["clip_id"][int(differs[0])].as_py()
-            values = " -> ".join(column[int(differs[0])].as_py() or "nothing" for column in (first, second))
-            lines.append(f"{name} changed: {len(differs)}, such as {clip} ({values})")
-    added, left_out = manifest.table.num_rows - now.num_rows, old.num_rows - len(pc.unique(rows.drop_null()))
-    lines += [f"clips added: {added}"] if added else []
-    return lines + ([f"clips left out: {left_out}"] if left_out else [])
-
-
-def _class_names(table: pa.Table, tasks: tuple[Task, ...], column: str) -> Any:
-    """Return the class names in a label column as text; null for a task that the table lacks."""
-    task = next((task for task in tasks if task.column == column), None)
-    if task is None:
-        return pa.nulls(table.num_rows, pa.string())
-    names = class_names(table[column].combine_chunks(), task)
-    return names if task.kind == "single" else pc.binary_join(names, "|")
-
-
-def _as_text(table: pa.Table, name: str, rows: int) -> Any:
-    """Return a column as text; ``rows`` nulls if the table lacks the column."""
-    if name not in table.column_names:
-        return pa.nulls(rows, pa.string())
-    if pa.types.is_nested(table[name].type):
-        return pa.array([None if value is None else str(value) for value in table[name].to_pylist()], pa.string())
-    return table[name].cast(pa.string())

@@ -1,11 +1,10 @@
 """Ends a preprocessing job: writes the ledger and, if the dataset is usable, its annotations and ``dataset.json``."""
 
 import hashlib
-import json
 import logging
 import re
 from collections import Counter, defaultdict
-from collections.abc import Iterable
+from collections.abc import Iterable, Mapping
 from dataclasses import dataclass, field, replace
 
 import numpy as np
@@ -19,15 +18,14 @@ from gblend.pipelines.settings import PreprocessSummary
 from gblend.pipelines.shards.clip_lengths import length_warning
 from gblend.pipelines.shards.dataset_index import index_of_shards
 from gblend.pipelines.shards.dataset_plan import DatasetPlan
+from gblend.pipelines.shards.erase import erase_leftovers
 from gblend.pipelines.shards.finished_shards import FinishedShard, is_made_of
 from gblend.pipelines.shards.plan import ShardPlan
-from gblend.pipelines.shards.shard_writer import make_ledger
+from gblend.pipelines.shards.shard_writer import delete_shard, make_ledger
 from gblend.pipelines.shards.tensors import (
     add_missing_files,
     columns_of,
-    join_tensor_specs,
     kept_columns,
-    shortened_tensors,
     unchanged_columns,
 )
 from gblend.schemas.clip_notes import ClipNote
@@ -37,7 +35,6 @@ from gblend.schemas.layout import (
     ANNOTATIONS_FORMAT,
     CLIPS_FILE,
     DATASET_FILE,
-    DONE_FILE,
     LEDGER_FILE,
     SHARD_LEDGER_FILE,
     DatasetInfo,
@@ -55,9 +52,10 @@ from gblend.schemas.tables import (
     manifest_schema,
     pc,
 )
-from gblend.schemas.tensor import MOST_STEPS
+from gblend.schemas.tensor import MOST_STEPS, TensorSpec
 from gblend.storage.dataset_files import read_shard_table
-from gblend.storage.own_files import delete_own
+from gblend.storage.rows_in_use import UsedRows, rows_in_use, rows_of_ledger
+from gblend.storage.tensor_specs import is_shortened, specs_of, summarize_used, tensor_names
 from gblend.storage.upgrades import notes_by_row, with_notes
 from gblend.storage.wrong_colors import has_h264, listed_rows
 
@@ -85,7 +83,7 @@ class Tally:
         """Return the tally of the shards that stay as they are."""
         tally = cls()
         for plan in dataset_plan.shards:
-            if plan.finished is not None and plan.work == "keep":
+            if plan.finished is not None and plan.stays:
                 tally.add(plan, plan.finished)
         return tally
 
@@ -123,9 +121,10 @@ def finalize_dataset(dataset_plan: DatasetPlan, tally: Tally, *, wall_s: float) 
     ledger = _join_ledgers(dataset_plan, tally)
     counts = _count_clips(dataset_plan, tally, ledger)
     done = {name: shard.done for name, shard in tally.finished.items()}
-    stored = {} if dataset_plan.info is None else dataset_plan.info.columns
-    of_files = join_tensor_specs(_without_unfinished(done, dataset_plan.info), stored)
-    for name, steps in shortened_tensors(done, of_files).items():
+    used = rows_of_ledger(ledger)
+    done = {plan.name: done[plan.name] for plan in plans}  # Moments are joined in this order.
+    of_files, long_steps = _describe_tensors(dataset_plan, done, used)
+    for name, steps in long_steps.items():
         shortened = (
             f"averaged to {MOST_STEPS}; to keep all steps, cut the clips shorter, or join neighbouring steps into one "
             "with more channels"
@@ -148,6 +147,7 @@ def finalize_dataset(dataset_plan: DatasetPlan, tally: Tally, *, wall_s: float) 
         present=_count_present(dataset_plan, done, tuple(columns)),
         versions=_library_versions(done.values()),
         columns=columns,
+        columns_in_use=bool(of_files),
         partial_columns=dataset_plan.info.partial_columns if dataset_plan.info else (),
         # Other contents have another name, so no table is replaced.
         annotations=f"{ANNOTATIONS}{hashlib.sha256(annotations).hexdigest()[:16]}.parquet" if annotations else "",
@@ -155,12 +155,17 @@ def finalize_dataset(dataset_plan: DatasetPlan, tally: Tally, *, wall_s: float) 
         drawn_splits=() if manifest.drawn.is_requested else manifest.drawn.splits,
         split_tables=manifest.drawn.tables,
         split_warnings=manifest.drawn.warnings,
-        wrong_color_clips=_count_wrong_colors(plans, done) if has_h264(features) else None,
+        wrong_color_clips=_count_wrong_colors(done, used) if has_h264(features) else None,
         format_version=max(features.directory_format, ANNOTATIONS_FORMAT if annotations else 0),
     )
     _publish(dataset_plan, info, annotations=annotations, ledger=_to_parquet(ledger), index=index)
-    if config.on_change == "redo":
+    if config.on_change == "redo" or config.erase_removed:
         _remove_former_annotations(dataset_plan, info)
+    if config.erase_removed:
+        erase_leftovers(dataset_plan, done)
+    former_columns = (
+        {name for name, spec in dataset_plan.info.columns.items() if spec.sha256} if dataset_plan.info else set()
+    )
     if features.modalities and (warning := length_warning(store, manifest, ledger)):
         logger.warning(f"preprocess: warning: {warning}")
     return PreprocessSummary(
@@ -171,7 +176,7 @@ def finalize_dataset(dataset_plan: DatasetPlan, tally: Tally, *, wall_s: float) 
         present={
             name: sum(split[name] for split in info.present.values()) for name in (*features.modalities, *of_files)
         },
-        lost_columns=tuple(sorted((columns_of(done) - set(columns)) | set(incomplete))),
+        lost_columns=tuple(sorted(((columns_of(done) | former_columns) - set(columns)) | set(incomplete))),
         incomplete_columns=incomplete,
         shards=len(plans),
         kept_shards=len(plans) - len(dataset_plan.todo),
@@ -226,22 +231,20 @@ def _count_clips(dataset_plan: DatasetPlan, tally: Tally, ledger: pa.Table) -> d
     return counts
 
 
-def _without_unfinished(done: dict[str, ShardDone], info: DatasetInfo | None) -> dict[str, ShardDone]:
-    """Return what shards say of themselves, without features that a stopped `gblend embed` has only begun.
-
-    While it works, ``dataset.json`` does not name them, and shards may still have those of another encoder.
-    """
-    sources: dict[str, set[str]] = defaultdict(set)
-    for document in done.values():
-        for name, spec in document.specs.items():
-            if "source" in spec:
-                sources[name].add(json.dumps(spec["source"], sort_keys=True))
-    begun = {name for name, of in sources.items() if (len(of) > 1 if info is None else name not in info.columns)}
-    if not begun:
-        return done
-    return {
-        shard: replace(document, specs={name: spec for name, spec in document.specs.items() if name not in begun})
-        for shard, document in done.items()
+def _describe_tensors(
+    dataset_plan: DatasetPlan, done: Mapping[str, ShardDone], used: Mapping[str, UsedRows]
+) -> tuple[dict[str, TensorSpec], dict[str, int]]:
+    """Return the specs of embeddings and features, and the steps of those that are longer than models read."""
+    old, data = dataset_plan.info, dataset_plan.store.url
+    stored, names = {} if old is None else old.columns, tensor_names(done, old)
+    kept = {}
+    if old is not None and old.columns_in_use and not dataset_plan.todo and rows_in_use(data, old) == used:
+        # Shards with removed clips would be read. The note on long sequences needs their steps, though.
+        kept = {name: stored[name] for name in names if name in stored and not is_shortened(stored[name])}
+    summaries = summarize_used(data, done, used, [name for name in names if name not in kept])
+    specs = dict(sorted((kept | specs_of(summaries, stored)).items()))
+    return specs, {
+        name: of.steps for name, of in summaries.items() if is_shortened(specs[name]) and of.steps > MOST_STEPS
     }
 
 
@@ -267,7 +270,7 @@ def _note_copies(ledger: pa.Table, dataset_plan: DatasetPlan) -> pa.Table:
     """Add `COPY` to the messages of stored clips."""
     media = dataset_plan.config.media
     stored = pc.unique(ledger["uri"].filter(pc.equal(ledger["status"], "ok")))
-    copies = media.find_copies((media.entry(uri.as_py()) for uri in stored), checksums=dataset_plan.checksums)
+    copies = media.find_copies((media.entry(uri.as_py()) for uri in stored), checksums=dataset_plan.media.checksums)
     if not copies:
         return ledger
     is_copy = pc.is_in(ledger["uri"], value_set=pa.array(sorted({*copies, *copies.values()}), pa.string()))
@@ -302,9 +305,9 @@ def _count_present(
     return present
 
 
-def _count_wrong_colors(plans: Iterable[ShardPlan], done: dict[str, ShardDone]) -> int:
+def _count_wrong_colors(done: Mapping[str, ShardDone], used: Mapping[str, UsedRows]) -> int:
     """Count the clips in use that could not be repaired."""
-    return sum(len(plan.positions_of(rows)) for plan in plans if (rows := listed_rows(done[plan.name])))
+    return sum(int(np.isin(used[shard].rows, rows).sum()) for shard in used if (rows := listed_rows(done[shard])))
 
 
 def _is_told_by_shards(dataset_plan: DatasetPlan, tally: Tally) -> bool:
@@ -329,16 +332,17 @@ def _publish(dataset_plan: DatasetPlan, info: DatasetInfo, *, annotations: bytes
     for name, data in documents if old is None or old.annotations else reversed(documents):
         store.write(name, data)
     for name in dataset_plan.unused:
-        store.remove(f"{name}/{DONE_FILE}")  # First, so that a shard is never taken for whole while it is removed.
-        delete_own(f"{store.url}/{name}", r".+\.(arrow|index)")
+        delete_shard(store, name)
 
 
 def _remove_former_annotations(dataset_plan: DatasetPlan, info: DatasetInfo) -> None:
     """Remove tables of annotations. Without this, they stay for training runs that have begun with them.
 
-    The table before this one stays always, for jobs that have just read the old dataset.json.
+    The table before this one stays for jobs that have just read the old dataset.json, unless clips are erased.
     """
-    needed = {info.annotations, dataset_plan.info.annotations if dataset_plan.info is not None else ""}
+    needed = {info.annotations}
+    if dataset_plan.info is not None and not dataset_plan.config.erase_removed:
+        needed.add(dataset_plan.info.annotations)
     for name in dataset_plan.store.entries():
         if re.fullmatch(rf"{ANNOTATIONS}[0-9a-f]{{16}}\.parquet", name) and name not in needed:
             dataset_plan.store.remove(name)

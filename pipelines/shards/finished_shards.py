@@ -133,12 +133,9 @@ def find_differences(done: ShardDone, features: FeatureSpec) -> list[str]:
 
 
 def match_clips(
-    store: Store, manifest: CheckedManifest, finished: dict[str, FinishedShard]
+    store: Store, manifest: CheckedManifest, finished: Mapping[str, FinishedShard]
 ) -> dict[str, Int[np.ndarray, " rows"]]:
-    """Return for each of these shards the manifest row of each row of its ledger; -1 if the dataset does not use it.
-
-    If several shards hold a clip, the first shard is used. If no shard holds it whole, the last attempt counts.
-    """
+    """Return for each of these shards the manifest row of each row of its ledger; -1 if the manifest lacks the clip."""
     if not finished:
         return {}
     shards, ends = [*finished.values()], np.cumsum([shard.ledger.num_rows for shard in finished.values()])
@@ -147,14 +144,29 @@ def match_clips(
     by_shard = np.split(rows.to_numpy().astype(np.int64), ends[:-1])
     with ThreadPoolExecutor(THREADS) as pool:
         matched = pool.map(lambda shard, of_shard: _same_clips(store, manifest, shard, of_shard), shards, by_shard)
-        positions = np.concatenate(list(matched))
-    whole, order = np.concatenate([is_whole(shard.ledger) for shard in shards]), np.arange(len(positions))
+        return dict(zip(finished, matched, strict=True))
+
+
+def choose_rows(
+    finished: Mapping[str, FinishedShard],
+    matched: Mapping[str, Int[np.ndarray, " _"]],
+    retries: Mapping[str, Bool[np.ndarray, " _"]],
+) -> dict[str, Int[np.ndarray, " _"]]:
+    """Return `match_clips` for the rows that the dataset uses, and -1 for the others and for those to retry.
+
+    If several shards hold a clip, the first shard is used. If no shard holds it whole, the last attempt counts.
+    """
+    if not finished:
+        return {}
+    positions, retry = (np.concatenate([each[name] for name in finished]) for each in (matched, retries))
+    whole = np.concatenate([is_whole(shard.ledger) for shard in finished.values()]) & ~retry
+    order, ends = np.arange(len(positions)), np.cumsum([shard.ledger.num_rows for shard in finished.values()])
     # Sorted by preference: whole clips from the first shard to the last, then others from the last to the first.
     preferred = np.lexsort((np.where(whole, order, -order), ~whole))
     _, first = np.unique(positions[preferred], return_index=True)
     used = np.zeros(len(positions), dtype=bool)
     used[preferred[first]] = True
-    return dict(zip(finished, np.split(np.where(used, positions, -1), ends[:-1]), strict=True))
+    return dict(zip(finished, np.split(np.where(used & ~retry, positions, -1), ends[:-1]), strict=True))
 
 
 def _same_clips(
@@ -191,19 +203,32 @@ def is_made_of(shard: FinishedShard, manifest: CheckedManifest, positions: Int[n
     return bool((positions >= 0).all()) and rows_hash(manifest.table.take(positions)) == shard.done.manifest
 
 
-def read_ledgers(store: Store, documents: dict[str, ShardDone]) -> dict[str, FinishedShard]:
+def read_ledgers(store: Store, documents: Mapping[str, ShardDone]) -> dict[str, FinishedShard]:
     """Return finished shards by name, given their ``done.json``, after reading their ledgers."""
     with ThreadPoolExecutor(THREADS) as pool:
         ledgers = pool.map(lambda name: read_shard_table(store, name, SHARD_LEDGER_FILE), documents)
         return {
-            name: FinishedShard(name=name, done=done, ledger=ledger)
+            name: FinishedShard(name=name, done=done, ledger=_in_directory(ledger, name))
             for (name, done), ledger in zip(documents.items(), ledgers, strict=True)
         }
 
 
+def _in_directory(ledger: pa.Table, name: str) -> pa.Table:
+    """Return a shard's ledger with the directory that it lies in, which users may have renamed."""
+    if pc.unique(ledger["shard"].drop_null()).to_pylist() in ([], [name]):
+        return ledger
+    shards = pc.if_else(ledger["shard"].is_valid(), name, ledger["shard"])
+    return ledger.set_column(ledger.schema.get_field_index("shard"), ledger.schema.field("shard"), shards)
+
+
+def is_stored(ledger: pa.Table) -> Bool[np.ndarray, " rows"]:
+    """Return the mask of the clips that have a row in the files of a shard."""
+    return pc.equal(ledger["status"], "ok").to_numpy()
+
+
 def is_whole(ledger: pa.Table) -> Bool[np.ndarray, " rows"]:
     """Return the mask of the clips that are stored and whose file could be read to its end."""
-    return pc.equal(ledger["status"], "ok").to_numpy() & ~_has_note(ledger, "breaks-off")
+    return is_stored(ledger) & ~_has_note(ledger, "breaks-off")
 
 
 def _has_note(ledger: pa.Table, kind: ClipNoteKind) -> Bool[np.ndarray, " rows"]:
@@ -251,34 +276,6 @@ def clips_to_retry(
         else:
             retry[index] = has_changed or row["uri"] in replaced
     return retry | _lacks_modality(store, shard)
-
-
-def find_newer_media(
-    store: Store,
-    finished: dict[str, FinishedShard],
-    media: MediaRoot,
-    *,
-    with_audio_files: bool = False,
-    replaced: Collection[str] = (),
-) -> dict[str, list[str]]:
-    """Return for each shard the media files of its whole clips that have changed since, if there are any.
-
-    Changed files are newer than the shard, or ``replaced`` (`gblend.pipelines.shards.media_digests`). A shard stays if
-    one of its videos is gone, whose clips could not be made again, unless another video was replaced.
-    """
-    root = Store(media.url)
-
-    def newer(shard: FinishedShard) -> list[str]:
-        files = pc.unique(shard.ledger["uri"].filter(pa.array(is_whole(shard.ledger)))).to_pylist()
-        if with_audio_files and AUDIO_URI in (clips := read_shard_table(store, shard.name, CLIPS_FILE)).column_names:
-            files += pc.unique(clips[AUDIO_URI].drop_null()).to_pylist()
-        is_newer = changed_files(store, shard.name, media, files, contents=True)
-        found = [file for file, newer in zip(files, is_newer, strict=True) if newer or file in replaced]
-        is_certain = any(file in replaced for file in found)
-        return found if is_certain or (found and all(os.path.exists(root.path(file)) for file in files)) else []
-
-    with ThreadPoolExecutor(THREADS) as pool:
-        return {name: files for name, files in zip(finished, pool.map(newer, finished.values()), strict=True) if files}
 
 
 def changed_files(
@@ -338,7 +335,7 @@ def _lacks_modality(store: Store, shard: FinishedShard) -> Bool[np.ndarray, " ro
     if names:
         clips = read_shard_table(store, shard.name, CLIPS_FILE)
         features = add_stored_modalities(FeatureSpec(modalities=()), done)
-        stored = np.flatnonzero(pc.equal(shard.ledger["status"], "ok").to_numpy())
+        stored = np.flatnonzero(is_stored(shard.ledger))
         for name in names:
             has = np.array(has_modality(clips, name, features), dtype=bool)
             if done.present[name] < has.sum():

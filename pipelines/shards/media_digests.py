@@ -1,9 +1,11 @@
 """``media.parquet`` has the digest of every entry that the clips of a dataset come from.
 
-So a job notices media files that were replaced by others with the same name and an old time, as in another folder.
+So a job notices media files that were replaced by others with the same name and an old time, as in another folder. A
+file is marked as outdated if stored clips may be older than its digest, as after a download that was completed.
 """
 
 from collections.abc import Collection, Mapping
+from dataclasses import dataclass
 
 import pyarrow as pa
 import pyarrow.parquet as pq
@@ -14,49 +16,84 @@ from gblend.storage.files import Store
 
 MEDIA_FILE = "media.parquet"
 
+OUTDATED = "outdated"
+"""Column with the marks. It is missing if no file has one."""
+
+
+@dataclass(frozen=True, kw_only=True, slots=True)
+class ComparedDigests:
+    """How the files of a manifest relate to their stored digests."""
+
+    equal: set[str]
+    """Files with exactly the stored digest, and without a mark."""
+    replaced: set[str]
+    marked: set[str]
+    moved: int
+    """Number of files that cannot be compared, because they were in another store."""
+
 
 def read_digests(store: Store) -> dict[str, Digest]:
     """Return the stored digests by file. Datasets of earlier releases may have none."""
-    return {uri: Digest.parse(text) for uri, text in _read_texts(store).items()}
+    texts, _ = _read_texts(store)
+    return {uri: Digest.parse(text) for uri, text in texts.items()}
 
 
-def compare_digests(store: Store, now: Mapping[str, Digest]) -> tuple[set[str], int]:
-    """Return the files that were replaced, and how many cannot be compared, because they were in another store."""
-    replaced, moved = set[str](), 0
-    for uri, text in _read_texts(store).items():
-        if uri not in now or str(now[uri]) == text:
+def compare_digests(store: Store, now: Mapping[str, Digest]) -> ComparedDigests:
+    """Compare the present digests of some files with the stored ones."""
+    texts, marked = _read_texts(store)
+    equal, replaced, moved = set[str](), set[str](), 0
+    for uri, text in texts.items():
+        if uri not in now:
+            continue
+        if str(now[uri]) == text:
+            equal.add(uri)
             continue
         differs = now[uri].differs_from(Digest.parse(text))
         if differs is None:
             moved += 1
         elif differs:
             replaced.add(uri)
-    return replaced, moved
+    return ComparedDigests(equal=equal - marked, replaced=replaced, marked=marked & now.keys(), moved=moved)
 
 
-def _read_texts(store: Store) -> dict[str, str]:
-    """Return the digests as they are stored. Parsing millions of them takes seconds, and most are only compared."""
+def _read_texts(store: Store) -> tuple[dict[str, str], set[str]]:
+    """Return the digests as they are stored, and the marked files. Parsing millions of digests takes seconds."""
     stored = store.read(MEDIA_FILE)
     if stored is None:
-        return {}
+        return {}, set()
     try:
         table = pq.ParquetFile(pa.BufferReader(stored)).read(use_threads=False)
     except (pa.ArrowInvalid, OSError) as error:
         raise InputError(f"{store.url}/{MEDIA_FILE} is damaged ({error}); delete it and rerun") from None
-    return dict(zip(table["uri"].to_pylist(), table["digest"].to_pylist(), strict=True))
+    marked = table["uri"].filter(table[OUTDATED]).to_pylist() if OUTDATED in table.column_names else ()
+    return dict(zip(table["uri"].to_pylist(), table["digest"].to_pylist(), strict=True)), set(marked)
 
 
-def write_digests(store: Store, now: Mapping[str, Digest], *, kept: Collection[str] = ()) -> None:
-    """Store the current digests.
+def write_digests(
+    store: Store, now: Mapping[str, Digest], *, kept: Collection[str] = (), outdated: Collection[str] = ()
+) -> None:
+    """Store the current digests, and mark those of ``outdated`` files. Files in ``kept`` stay as they are stored."""
+    if not now:
+        return
+    texts, marked = _read_texts(store)
+    new = {uri: str(digest) for uri, digest in now.items() if uri not in kept}
+    new_marks = {uri for uri in marked if uri not in new} | {uri for uri in outdated if uri in new}
+    if new_marks != marked or not new.items() <= texts.items():
+        _write_texts(store, texts | new, new_marks)
 
-    Files in ``kept`` keep their stored digest, until their clips are made again.
-    """
-    texts, has_changed = _read_texts(store) if now else {}, False
-    for uri, digest in now.items():
-        text = str(digest)
-        if uri not in texts or (uri not in kept and texts[uri] != text):
-            texts[uri], has_changed = text, True
-    if has_changed:
-        uris, file = sorted(texts), pa.BufferOutputStream()
-        pq.write_table(pa.table({"uri": uris, "digest": [texts[uri] for uri in uris]}), file)
-        store.write(MEDIA_FILE, file.getvalue().to_pybytes())
+
+def erase_digests(store: Store, *, files: Collection[str]) -> None:
+    """Remove the digests of all but some files."""
+    texts, marked = _read_texts(store)
+    kept = {uri: text for uri, text in texts.items() if uri in files}
+    if len(kept) < len(texts):
+        _write_texts(store, kept, marked & kept.keys())
+
+
+def _write_texts(store: Store, texts: Mapping[str, str], marked: Collection[str]) -> None:
+    uris, file = sorted(texts), pa.BufferOutputStream()
+    columns = {"uri": pa.array(uris, pa.string()), "digest": pa.array([texts[uri] for uri in uris], pa.string())}
+    if marked:
+        columns[OUTDATED] = pa.array([uri in marked for uri in uris])
+    pq.write_table(pa.table(columns), file)
+    store.write(MEDIA_FILE, file.getvalue().to_pybytes())

@@ -29,8 +29,26 @@ from jaxtyping import Int
 from gblend.errors import InputError
 from gblend.pipelines.manifest import CheckedManifest, repeated_rows
 from gblend.pipelines.shards.finished_shards import FinishedShard
-from gblend.schemas.layout import shard_name
+from gblend.schemas.layout import ShardDone, shard_name
+from gblend.schemas.shard_specs import COPY_KEY
 from gblend.schemas.tables import SPLITS, pc
+
+
+@dataclass(frozen=True, kw_only=True, slots=True)
+class ShardCopy:
+    """How a shard is made from another one (`gblend.pipelines.shards.copy_shard`). Rows are those of its ledger."""
+
+    source: str
+    rows: Sequence[int]
+    """The rows that stay."""
+    unused: Sequence[int]
+    """Those of them whose clips were removed from the manifest."""
+    decoded: Sequence[int]
+    """Those of them that are made again."""
+    outdated: Sequence[int]
+    """Those of these whose files have changed. The others are made again because the settings have."""
+    key: str
+    """Checksum of all that decides the copy, by which a job knows the copy of a stopped one."""
 
 
 @dataclass(frozen=True, kw_only=True, slots=True)
@@ -45,12 +63,34 @@ class ShardPlan:
     longer has this clip, or another shard holds it."""
     work: Literal["write", "repeat", "extend", "repair", "keep"] = "write"
     """What the job does with it. It repeats a finished shard of an unfinished dataset if a failed clip may succeed now,
-    and any shard if its features or media files have changed. It extends a finished shard that lacks modalities,
+    and a shard with other settings whose files have changed too. It extends a finished shard that lacks modalities,
     and repairs one that only has clips with wrong colors."""
     finished: FinishedShard | None = None
     """The shard to extend, repair or keep, as it is before the job."""
     wrong_color_rows: tuple[int, ...] = ()
     """Rows of the finished shard to repair, also if it is extended (`gblend.pipelines.shards.color_repair`)."""
+    copy: ShardCopy | None = None
+    """If the shard replaces `finished`, whose ledger then has only the rows that stay. `work` follows the copying."""
+
+    @property
+    def stays(self) -> bool:
+        """Whether the job leaves the shard as it is."""
+        return self.work == "keep" and self.copy is None
+
+    @property
+    def decodes_all_modalities(self) -> bool:
+        """Whether some clips are made from the start."""
+        return self.finished is None or (self.copy is not None and bool(self.copy.decoded))
+
+    @property
+    def positions_to_decode(self) -> Int[np.ndarray, " clips"]:
+        """The manifest positions of the clips whose files the job reads."""
+        if self.work not in ("keep", "repair"):
+            return self.positions[self.positions >= 0]
+        repaired = self.positions_of(self.wrong_color_rows) if self.wrong_color_rows else np.zeros(0, np.int64)
+        if self.copy is None:
+            return repaired
+        return np.union1d(repaired, self.positions[np.isin(self.copy.rows, self.copy.decoded)])
 
     def positions_of(self, rows: Sequence[int]) -> Int[np.ndarray, " clips"]:
         """Return the manifest positions of those clips in some rows of the finished shard that the dataset uses."""
@@ -171,6 +211,11 @@ def shard_index(name: str) -> int:
     12
     """
     return int(name.rpartition("/")[2])
+
+
+def place_of(name: str, done: ShardDone | None) -> int:
+    """Return the number by which a shard is sorted. A copy has the place of its source, so that no clip moves."""
+    return shard_index(name) if done is None else done.specs.get(COPY_KEY, {}).get("place", shard_index(name))
 
 
 TYPICAL_CLIP_MS = 10_000

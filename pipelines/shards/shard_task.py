@@ -12,7 +12,9 @@ from gblend.pipelines.decoding.downloads import keep_download
 from gblend.pipelines.media.digests import Digest
 from gblend.pipelines.settings import PreprocessConfig
 from gblend.pipelines.shards.color_repair import repair_colors
+from gblend.pipelines.shards.copy_shard import copy_shard
 from gblend.pipelines.shards.finished_shards import FinishedShard
+from gblend.pipelines.shards.plan import ShardCopy
 from gblend.pipelines.shards.write_shard import LostClipError, extend_shard, write_shard
 
 DECODERS_PER_GPU = 4
@@ -31,11 +33,13 @@ class ShardTask:
     """Directory of the shard, relative to the dataset."""
     rows: pa.Table
     in_dataset: bool
-    """Whether ``dataset.json`` names it. Otherwise it has no readers, and may be made again at will."""
+    """Whether it has readers, who keep its clips. Otherwise it may be made again at will."""
     only_grows: bool = False
     """Whether it is finished and was made from other rows, so that it only gets modalities."""
     wrong_color_rows: Sequence[int] = ()
     """Rows of the finished shard whose colors are repaired first."""
+    copy: ShardCopy | None = None
+    """If it replaces another shard, to which ``wrong_color_rows`` then belong."""
     shared_source: str = ""
     """A remote video that neighbouring tasks read too, so that one download serves all. Empty if there is none."""
     digests: Mapping[str, Digest] = field(default_factory=dict)
@@ -57,12 +61,13 @@ def hold_source(source: str, config: PreprocessConfig) -> AbstractContextManager
 
 def write_task(task: ShardTask, config: PreprocessConfig) -> FinishedShard:
     """Write or complete a shard. Any error is a `ShardError` that names the shard and the reason."""
-    if not task.in_dataset:
-        config = replace(config, on_change="redo")
+    config = replace(config, on_change="refuse" if task.in_dataset else "redo")
     try:
         if task.wrong_color_rows:
-            repair_colors(task.name, task.wrong_color_rows, config)
-        if task.only_grows:
+            repair_colors(task.name if task.copy is None else task.copy.source, task.wrong_color_rows, config)
+        if task.copy is not None:
+            copy_shard(task.name, task.rows, task.copy, config)
+        if task.only_grows or task.copy is not None:
             return extend_shard(task.name, task.rows, config)
         return write_shard(task.name, task.rows, config)
     except Exception as error:

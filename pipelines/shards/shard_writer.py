@@ -1,5 +1,5 @@
 """Writes the files of a shard. Every shard is written here: clips of videos, tensors and tables, columns, embeddings,
-and modalities that are added later.
+copies, and modalities that are added later.
 
 Files appear under their names when all of them are complete, and ``done.json`` is written last. Without it, a shard
 counts as unfinished. So a process can be killed at any moment, and the next job writes the same bytes. Adding or
@@ -25,6 +25,7 @@ from gblend.pipelines.shards.finished_shards import rows_hash
 from gblend.schemas.features import STORED_MODALITIES
 from gblend.schemas.indexes import range_index_file
 from gblend.schemas.layout import CLIPS_FILE, DONE_FILE, SHARD_LEDGER_FILE, ShardDone, feature_file
+from gblend.schemas.shard_specs import COPY_KEY, ORIGINS_KEY, origin_of
 from gblend.schemas.tables import (
     LEDGER_SCHEMA,
     PRESENCE_COLUMNS,
@@ -35,9 +36,13 @@ from gblend.schemas.tables import (
 )
 from gblend.schemas.task import decode_tasks
 from gblend.storage.files import Store, sha256_of
+from gblend.storage.own_files import delete_own
 from gblend.storage.range_index import make_range_index
 from gblend.storage.upgrades import with_notes
 from gblend.storage.wrong_colors import WRONG_COLORS_KEY
+
+SHARD_FILES = r".+\.(arrow|index)(\.partial-\d+)?"
+"""Pattern of the files that gblend writes into a shard, besides ``done.json``."""
 
 
 class ShardWriter:
@@ -56,6 +61,7 @@ class ShardWriter:
         self._present = dict.fromkeys(modalities, 0)
         self._fingerprints: dict[str, str] = {}
         self._specs: dict[str, dict[str, Any]] = {}
+        self._origins: dict[str, str] = {}
 
     def write(self, modality: str, rows: pa.Table) -> None:
         """Append rows of any number of clips to the file of a modality. Its last column is null for clips that lack it.
@@ -65,6 +71,19 @@ class ShardWriter:
         """
         self._files[modality].write_table(rows, max_chunksize=1)
         self._present[modality] += rows.num_rows - rows.column(rows.num_columns - 1).null_count
+
+    def write_clip(self, modality: str, row: pa.RecordBatch) -> None:
+        """Append the row of one clip, as `write` does."""
+        self._files[modality].write_batch(row)
+        self._present[modality] += 1 - row.column(row.num_columns - 1).null_count
+
+    def inherit(self, modality: str, source: ShardDone) -> None:
+        """Enter into ``done.json`` that no clip has other values of a modality than it had in a former file."""
+        self._origins[feature_file(modality)] = origin_of(source, feature_file(modality))
+
+    def mark_as_copy(self, spec: dict[str, Any]) -> None:
+        """Enter into ``done.json`` that the shard replaces another one (`gblend.pipelines.shards.copy_shard`)."""
+        self._specs[COPY_KEY] = spec
 
     def describe(self, modality: str, *, fingerprint: str, spec: dict[str, Any]) -> None:
         """Enter into ``done.json`` how a modality was made."""
@@ -85,6 +104,9 @@ class ShardWriter:
     def finish(self, files: Mapping[str, str], checksums: Mapping[str, str]) -> None:
         """Complete `done` after the files are closed, given their paths and checksums by name."""
         failed = sum(isinstance(clip, ClipFailure) for clip in self.outcomes)
+        origins = {checksums[file]: origin for file, origin in self._origins.items() if origin != checksums[file]}
+        if origins:
+            self._specs[ORIGINS_KEY] = self.done.specs.get(ORIGINS_KEY, {}) | origins
         self.done = replace(
             self.done,
             clips=self.done.clips + len(self.outcomes) - failed,
@@ -164,6 +186,19 @@ def _open_files(
         checksums = {names[name]: _write_range_index(paths[name], paths[range_index_file(name)]) for name in indexed}
         writer.finish(files, {file: checksums.get(file) or sha256_of(path) for file, path in files.items()})
     store.write(f"{shard}/{DONE_FILE}", writer.done.dumps().encode())
+
+
+def delete_shard(store: Store, shard: str) -> None:
+    """Delete what gblend has written of a shard."""
+    store.remove(f"{shard}/{DONE_FILE}")  # First, so that a shard is never taken for whole while it is removed.
+    delete_own(f"{store.url}/{shard}", SHARD_FILES)
+
+
+def without_values(clip_ids: Any, schema: pa.Schema) -> pa.Table:
+    """Return rows of a tensor's or a transcript's file for clips that lack it."""
+    count, (_, *fields) = len(clip_ids), schema
+    columns = [pa.nulls(count, field.type) if field.nullable else pa.array(np.zeros(count, bool)) for field in fields]
+    return pa.table([clip_ids, *columns], schema=schema)
 
 
 def _write_range_index(path: str, index_path: str) -> str:

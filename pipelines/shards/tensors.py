@@ -1,30 +1,29 @@
-"""Writes the tensors of shards, ``<name>.arrow`` for each modality, and joins what shards say of them.
+"""Writes the tensors of shards, ``<name>.arrow`` for each modality, and compares them with their source.
 
 They come from files of tensors or a table, of which a whole dataset is made, or are added to a finished dataset.
 """
 
-import math
-from collections.abc import Mapping
-from dataclasses import asdict, replace
+from dataclasses import replace
 from typing import Any
 
 import numpy as np
 import pyarrow as pa
+from jaxtyping import Int
 
-from gblend.errors import InputError
 from gblend.pipelines.decoding.clip_types import ClipFailure, EncodedClip
-from gblend.pipelines.decoding.errors import BadSpanError
+from gblend.pipelines.decoding.errors import BadSpanError, UnreadableError
 from gblend.pipelines.settings import PreprocessConfig
-from gblend.pipelines.shards.finished_shards import changed_files
+from gblend.pipelines.shards.finished_shards import FinishedShard
 from gblend.pipelines.shards.shard_writer import write_modalities, write_new_shard
 from gblend.pipelines.tensor_files import TensorColumn, TensorFiles
 from gblend.schemas.clip_notes import ClipNote
 from gblend.schemas.layout import CLIPS_FILE, DatasetInfo, ShardDone, feature_file
+from gblend.schemas.shard_specs import COPY_KEY
 from gblend.schemas.tables import pc
-from gblend.schemas.tensor import MOST_STEPS, TensorForm, TensorSpec, read_tensor_spec, tensor_schema
-from gblend.storage.channel_statistics import Moments
+from gblend.schemas.tensor import TensorForm, TensorSpec, read_tensor_spec, tensor_schema
 from gblend.storage.dataset_files import read_shard_table
 from gblend.storage.files import Store
+from gblend.storage.tensor_specs import no_tensors
 
 SHARD_BYTES = 128 << 20
 """About how large the shards are."""
@@ -37,28 +36,6 @@ STORED = EncodedClip(
     batches={},
 )
 """What ``clips.arrow`` says about a clip without a video."""
-
-
-class TensorStatistics:
-    """Length and moments of the tensors that the clips of a shard have of a modality."""
-
-    def __init__(self, form: TensorForm) -> None:
-        self._form = form
-        self._steps = 0
-        self._moments: Moments | None = None
-
-    def add(self, column: TensorColumn) -> None:
-        """Add the tensors of some clips."""
-        if len(column.values):
-            moments = Moments.of(column.values.reshape(-1, self._form.shape[-1]))
-            self._moments = moments if self._moments is None else self._moments.join(moments)
-            step = 1 if self._form.time == "none" else math.prod(self._form.shape)
-            self._steps = max(self._steps, int(column.sizes.max()) // step)
-
-    def describe(self) -> dict[str, Any]:
-        """Return what ``done.json`` says of the modality."""
-        moments = self._moments or Moments.of(np.zeros((1, self._form.shape[-1])))
-        return {**self._form.describe(), "steps": self._steps, "moments": asdict(moments)}
 
 
 def _open_source(config: PreprocessConfig) -> Any:
@@ -93,14 +70,14 @@ def write_tensors(store: Store, name: str, rows: pa.Table, config: PreprocessCon
     notes, forms = {int(untimed[at]): note for at, note in checked.notes.items()}, checked.forms
     stored = rows.take(np.setdiff1d(np.arange(rows.num_rows), list(errors)))
     schemas = {modality: tensor_schema(modality, form) for modality, form in sorted(forms.items())}
-    statistics = {modality: TensorStatistics(form) for modality, form in forms.items()}
+    statistics = {modality: no_tensors(form) for modality, form in forms.items()}
     with write_new_shard(store, name, rows, config, schemas) as shard:
         for part, columns in source.read(stored["uri"].to_pylist()):
             clip_ids = stored["clip_id"][part]
             for modality, schema in schemas.items():
                 column = columns.get(modality) or TensorColumn.of([None] * len(clip_ids))
                 shard.write(modality, tensor_table(clip_ids, column, schema))
-                statistics[modality].add(column)
+                statistics[modality] = statistics[modality].add(column.values, column.sizes)
         for index in range(rows.num_rows):
             clip = replace(STORED, notes=(ClipNote(what=notes[index]),)) if index in notes else STORED
             shard.add(ClipFailure.from_error(errors[index]) if index in errors else clip)
@@ -118,41 +95,35 @@ def tensor_table(clip_ids: Any, column: TensorColumn, schema: pa.Schema) -> pa.T
     return pa.table([clip_ids, pa.array(has), values], schema=schema)
 
 
-def find_changed_features(
-    store: Store, finished: dict[str, ShardDone], config: PreprocessConfig
-) -> dict[str, list[str]]:
-    """Return a line for every shard with a clip whose features differ from the source. Clips may be missing there.
+def compare_features(
+    store: Store, shard: FinishedShard, rows: Int[np.ndarray, " clips"], config: PreprocessConfig
+) -> tuple[str, set[str]]:
+    """Compare some rows of a shard with their source.
 
-    Nobody sees from outside whether a clip's row of a table has changed, because adding clips changes the file as well.
-    Reading all values again is cheap, compared with training on old ones unnoticed. Of files, those are read that have
-    changed since, because opening thousands takes long.
+    Returns:
+        A line on the first clip whose features differ, or an empty text. And the files or ids that the source lacks
+        now, or that cannot be opened.
     """
-    source = _open_source(config)
-    changes = {}
-    for shard, done in finished.items():
-        uris = read_shard_table(store, shard, CLIPS_FILE)["uri"]
-        read = np.arange(len(uris))
-        if not config.media.is_table:
-            read = np.flatnonzero(changed_files(store, shard, config.media, uris.to_pylist()))
-            if not len(read):
-                continue
-        known = np.delete(read, list(source.check(uris.take(read).to_pylist()).errors))
-        stored = {
-            name: read_shard_table(store, shard, feature_file(name))["values"].take(known)
-            for name, spec in done.specs.items()
-            if "tensors" in spec and "source" not in spec  # That of an encoder is not in the table.
-        }
-        uris = uris.take(known).to_pylist()
-        for part, columns in source.read(uris):
-            without = TensorColumn.of([None] * (part.stop - part.start))
-            cells = {name: column[part].combine_chunks() for name, column in stored.items()}
-            changed = {name: _first_change(columns.get(name, without), cells.get(name)) for name in {*columns, *stored}}
-            found = sorted((clip, name) for name, clip in changed.items() if clip is not None)
-            if found:
-                clip, name = found[0]
-                changes[shard] = [f"{name} of clip {uris[part][clip]!r} has other values in {config.videos}"]
-                break
-    return changes
+    source, uris = _open_source(config), read_shard_table(store, shard.name, CLIPS_FILE)["uri"].take(rows).to_pylist()
+    errors = source.check(uris).errors
+    missing = {uris[at] for at, error in errors.items() if not isinstance(error, UnreadableError)}
+    if damaged := [at for at in errors if uris[at] not in missing]:
+        return f"clip {uris[damaged[0]]!r} can no longer be read in {config.videos} ({errors[damaged[0]]})", missing
+    known = np.delete(np.arange(len(rows)), list(errors))
+    stored = {
+        name: read_shard_table(store, shard.name, feature_file(name))["values"].take(rows[known])
+        for name, spec in shard.done.specs.items()
+        if "tensors" in spec and "source" not in spec  # That of an encoder is not in the table.
+    }
+    uris = [uris[at] for at in known]
+    for part, columns in source.read(uris):
+        without = TensorColumn.of([None] * (part.stop - part.start))
+        cells = {name: column[part].combine_chunks() for name, column in stored.items()}
+        changed = {name: _first_change(columns.get(name, without), cells.get(name)) for name in {*columns, *stored}}
+        if found := sorted((clip, name) for name, clip in changed.items() if clip is not None):
+            clip, name = found[0]
+            return f"{name} of clip {uris[part][clip]!r} has other values in {config.videos}", missing
+    return "", missing
 
 
 def _first_change(column: TensorColumn, cells: Any) -> int | None:
@@ -167,52 +138,6 @@ def _first_change(column: TensorColumn, cells: Any) -> int | None:
     return int(np.argmax(differs)) if differs.any() else None
 
 
-def join_tensor_specs(done: dict[str, ShardDone], stored: Mapping[str, TensorSpec]) -> dict[str, TensorSpec]:
-    """Return the modalities of a dataset of tensors. Their statistics are over the shards planned for train.
-
-    Tensors whose shape in each step differs between shards are a `ValueError`. A modality that is ``stored`` with the
-    same statistics keeps its way to shorten sequences, because runs know their dataset by it.
-    """
-    columns: dict[str, TensorSpec] = {}
-    names = {name for document in done.values() for name, spec in document.specs.items() if "tensors" in spec}
-    for name in sorted(names):
-        specs = {shard: document.specs[name] for shard, document in done.items() if name in document.specs}
-        first, form = next(iter(specs.items()))
-        for shard, spec in specs.items():
-            if spec["tensors"] != form["tensors"]:
-                raise InputError(
-                    f"{name} has the shape {spec['tensors']['shape']} a step in shard {shard} and "
-                    f"{form['tensors']['shape']} in {first}; the time must be the first axis, and the others the same; "
-                    "correct the files of one of these shards, delete its directory and run the job again"
-                )
-        if not any(spec["steps"] for spec in specs.values()):
-            continue  # No clip has it.
-        moments = [_moments(spec) for shard, spec in specs.items() if shard.startswith("train/")]
-        total = moments[0] if moments else _moments(form)
-        for other in moments[1:]:
-            total = total.join(other)
-        mean, sd = total.statistics()
-        steps = min(MOST_STEPS, max(spec["steps"] for spec in specs.values()))
-        shape = tuple(form["tensors"]["shape"])
-        shape = shape if form["tensors"]["time"] == "none" else (steps, *shape)
-        is_shortened = len(shape) > 1 and steps == MOST_STEPS
-        sampled = TensorSpec(shape=shape, mean=mean, sd=sd, sha256="")
-        columns[name] = sampled if stored.get(name) == sampled else replace(sampled, averaged=is_shortened)
-    return columns
-
-
-def shortened_tensors(done: dict[str, ShardDone], columns: dict[str, TensorSpec]) -> dict[str, int]:
-    """Return the steps of the longest tensor of those modalities that have more than `MOST_STEPS`."""
-    sequences = [name for name, spec in columns.items() if len(spec.shape) > 1]  # Of vectors, it counts the channels.
-    steps = {name: max(each.specs.get(name, {}).get("steps", 0) for each in done.values()) for name in sequences}
-    return {name: most for name, most in steps.items() if most > MOST_STEPS}
-
-
-def _moments(spec: dict[str, Any]) -> Moments:
-    stored = spec["moments"]
-    return Moments(count=stored["count"], mean=tuple(stored["mean"]), squares=tuple(stored["squares"]))
-
-
 def unchanged_columns(
     done: dict[str, ShardDone], info: DatasetInfo | None
 ) -> tuple[dict[str, TensorSpec], tuple[str, ...]]:
@@ -224,13 +149,18 @@ def unchanged_columns(
         return {}, ()
     columns, incomplete = {}, []
     new = set(done) - {shard.name for shard in info.shards}
+
+    def has_lost(document: ShardDone, name: str) -> bool:
+        copy = document.specs.get(COPY_KEY)
+        return not document.present[name] if copy is None else name in copy["dropped"]
+
     for name, spec in sorted(info.columns.items()):
         stored = {document.fingerprints.get(name) for document in done.values()}
         # Without any file, all clips were decoded again. Other fingerprints are those of a job that was stopped.
         if spec.sha256 and stored - {None} == {spec.fingerprint()}:
             columns[name] = spec
             # A job that was stopped may have written the files of new shards.
-            if None in stored or any(not done[shard].present[name] for shard in new):
+            if None in stored or any(has_lost(done[shard], name) for shard in new):
                 incomplete.append(name)
     return columns, tuple(incomplete)
 

@@ -25,13 +25,14 @@ from gblend.pipelines.shards.finished_shards import (
     FinishedShard,
     audio_file,
     clips_to_retry,
+    read_ledgers,
     rows_hash,
     stored_modalities,
 )
 from gblend.pipelines.shards.shard_writer import ShardWriter, write_modalities, write_new_shard
 from gblend.pipelines.shards.tensors import write_tensors
 from gblend.schemas.features import StoredModality
-from gblend.schemas.layout import CLIPS_FILE, SHARD_LEDGER_FILE, ShardDone
+from gblend.schemas.layout import CLIPS_FILE, ShardDone
 from gblend.schemas.tables import FRAME_RATE, feature_schema, has_modality
 from gblend.storage.dataset_files import find_done, read_shard_table
 from gblend.storage.files import Store
@@ -65,7 +66,7 @@ def write_shard(name: str, rows: pa.Table, config: PreprocessConfig) -> Finished
             if config.on_change == "refuse":
                 raise
             return _write_all(store, name, rows, config)
-    shard = FinishedShard(name=name, done=done, ledger=read_shard_table(store, name, SHARD_LEDGER_FILE))
+    shard = read_ledgers(store, {name: done})[name]
     return _write_all(store, name, rows, config) if clips_to_retry(store, shard, config).any() else shard
 
 
@@ -83,7 +84,7 @@ def extend_shard(name: str, rows: pa.Table, config: PreprocessConfig) -> Finishe
     missing: tuple[StoredModality, ...] = tuple(m for m in config.features.modalities if m not in stored)
     if missing:
         _add_modalities(store, name, missing, done, config, used=set(rows["clip_id"].to_pylist()))
-    return _written(store, name, read_shard_table(store, name, SHARD_LEDGER_FILE))
+    return _written(store, name, read_ledgers(store, {name: done})[name].ledger)
 
 
 def _written(store: Store, name: str, ledger: pa.Table) -> FinishedShard:
@@ -135,7 +136,7 @@ def _add_modalities(
             if problem and row["clip_id"] in used:
                 raise LostClipError(
                     f"clip {row['clip_id']!r} of shard {name} is stored, but can no longer be decoded ({problem}); "
-                    "put its file back, or make such shards again with --on-change redo"
+                    "put its file back, or take the clip out of the manifest"
                 )
             for modality, schema in schemas.items():
                 if problem:

@@ -18,7 +18,8 @@ def batch_size(folder: Path, *flags: str, clips: int = 20_000, recipe: str = "fe
     """The batch size that a job gets for a dataset with this number of clips in two shards."""
     shards = (ShardEntry(split="train", name="a", clips=clips - 100), ShardEntry(split="test", name="b", clips=100))
     task = Task(name="label", kind="single", classes=("a", "b"))
-    info = DatasetInfo(tasks=(task,), features=FeatureSpec(), shards=shards, counts={}, present={}, versions={})
+    counts = {shard.split: {"ok": shard.clips} for shard in shards}
+    info = DatasetInfo(tasks=(task,), features=FeatureSpec(), shards=shards, counts=counts, present={}, versions={})
     (folder / "data").mkdir(exist_ok=True)
     (folder / "data" / "dataset.json").write_text(info.dumps())
     sizes = []

@@ -176,8 +176,8 @@ def test_a_search_goes_on_with_its_shared_runs_after_its_dataset_has_moved(tmp_p
         out = f"{tmp_path}/search"
         search, *_ = open_search(data, out, CONFIG, ComputeConfig(), space="weights", seed=0)
         settings = identifying_settings(search, SearchOptions(search="random", scheduler="none", samples=1))
-        require_same_search(out, flatten_settings(settings), search.checksums)
-        write_search(out, flatten_settings(settings), search.checksums)
+        require_same_search(out, flatten_settings(settings), search.location)
+        write_search(out, flatten_settings(settings), search.location)
         return shared_runs_id(CONFIG, search)
 
     name = begin(write_data(tmp_path / "0"))

@@ -77,6 +77,8 @@ def test_a_file_put_back_is_tried_again_and_lasting_failures_are_kept(one_proces
 @pytest.mark.guarantee("present-inputs")
 def test_clips_of_a_replaced_video_are_made_again_on_request(one_process, videos, tmp_path):
     root = shutil.copytree(videos, tmp_path / "videos")
+    with (root / GOOD[1]).open("ab") as file:  # Of so large a file, only samples are compared.
+        file.write((2 << 20).to_bytes(4) + b"free".ljust((2 << 20) - 4))
     settings = config(root, tmp_path, GOOD)
     _, lines = run(settings)
     assert not any("newer" in line for line in lines)
@@ -94,10 +96,12 @@ def test_clips_of_a_replaced_video_are_made_again_on_request(one_process, videos
         run(settings)
     summary, lines = run(replace(settings, on_change="redo"))
     assert summary.shards - summary.kept_shards == 1
-    assert "their shards are made again" in "\n".join(lines)
+    assert "their clips are made again" in "\n".join(lines)
     after = contents(tmp_path / "data")
-    changed = {name for name in before if name.endswith("logmel.arrow") and before[name] != after[name]}
-    assert changed == {"train/00000/logmel.arrow"}
+    changed = {
+        name for name in {*before, *after} if name.endswith("logmel.arrow") and before.get(name) != after.get(name)
+    }
+    assert changed == {"train/00000/logmel.arrow", "train/00002/logmel.arrow"}
     assert run(replace(settings, on_change="redo"))[0].kept_shards == summary.shards
 
 

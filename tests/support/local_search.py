@@ -28,7 +28,7 @@ def train_trials_here(monkeypatch: pytest.MonkeyPatch, *, seconds: float | None 
     def run_trials(prepared, _budget):
         search = prepared.search
         options = prepared.options
-        write_search(search.out, prepared.identity, search.checksums)
+        write_search(search.out, prepared.identity, search.location)
         for number, sample in enumerate(draw_points(search, options)):
             if load_trial(directory := trial_directory(search.out, number)) is not None:
                 continue

@@ -5,7 +5,7 @@ from collections.abc import Sequence
 
 from gblend.api.settings.begun_work import started_settings
 from gblend.config import TrainConfig
-from gblend.data.clip_index import resolve_modalities
+from gblend.data.run_source import modalities_of
 from gblend.methods import MethodLike, Online, method_name
 from gblend.methods.planning import (
     asks_for_online,
@@ -33,7 +33,7 @@ def method_to_fit(data: str, out: str, config: TrainConfig, schedule: TrialConfi
     stored = read_json(f"{out}/{CONFIG_FILE}") if exists(f"{out}/{CONFIG_FILE}") else None
     if isinstance(stored, dict) and "method" in stored:
         return str(stored["method"])
-    modalities = resolve_modalities(read_dataset_info(data), config.modalities)
+    modalities = modalities_of(read_dataset_info(data), config)
     pretrains = pretrains_by_default(started_settings(out, has_multi_label=False))
     return default_method(modalities, config, built_in_defaults(config), pretrains=pretrains)
 
@@ -42,7 +42,7 @@ def methods_to_compare(
     methods: Sequence[MethodLike], data: str, out: str, config: TrainConfig, schedule: TrialConfig | None
 ) -> tuple[str, ...]:
     """Return the names of the methods to compare."""
-    modalities = resolve_modalities(read_dataset_info(data), config.modalities)
+    modalities = modalities_of(read_dataset_info(data), config)
     names = [*map(method_name, methods)] or [
         *default_methods(modalities, config),
         *([schedule.method] if schedule else []),

@@ -6,7 +6,7 @@ A setting has the value of the last of these origins that gives it one:
     2  the dataset              batch size and modalities of ``features``, the encoders that ``pretrained`` leaves out,
                                 and whether all clips train; the windows that suit the pre-trained encoders
     3  the hardware             precision, micro-batches and BatchNorm, with ``gpus``
-    4  work that has begun      what 1 to 3 gave when it began
+    4  work that has begun      what 1 to 3 gave when it began, and how it reads the dataset
     5  the source run           architecture and windows, with ``init``; pooling, eps or audio width, with weights
     6  a custom recipe          if it is a run, without what 3 chooses
     7  the schedule
@@ -22,7 +22,7 @@ from collections.abc import Callable, Sequence
 from dataclasses import dataclass, replace
 from typing import Any
 
-from gblend.api.settings.begun_work import started_settings
+from gblend.api.settings.begun_work import started_basis, started_settings
 from gblend.api.settings.encoder_windows import with_windows_of_encoders
 from gblend.api.settings.gpus import gpu_settings
 from gblend.api.settings.pretrained_dataset import check_features
@@ -52,6 +52,7 @@ from gblend.config.versions import (
     unchosen_settings,
 )
 from gblend.data.annotations import read_folds, with_annotations
+from gblend.data.clip_index import added_modalities, resolve_modalities
 from gblend.data.fold_notes import missing_value_notes
 from gblend.errors import InputError
 from gblend.methods.own_settings import TRAIN_ON, override_implied, with_own_settings
@@ -77,6 +78,7 @@ from gblend.search.trial_config import TrialConfig, read_schedule, schedule_note
 from gblend.storage.dataset_files import read_dataset_info
 from gblend.storage.files import is_local
 from gblend.storage.paths import PathLike, absolute, path_text
+from gblend.storage.rows_in_use import count_used
 
 logger = logging.getLogger(__name__)
 
@@ -148,7 +150,10 @@ def resolve_settings(
         traced = _with_begun_work(traced, begun, compute, has_multi_label=has_multi_label)
     if schedule is not None and not (stored and stored.is_of_run):
         traced = _with_searched_model(traced, schedule)
-    traced = _with_dataset(traced, info)
+    basis = started_basis(out, data, traced.config) if begun else None
+    if basis is not None and not traced.config.modalities:
+        _log_kept_modalities(basis.modalities, info, traced.config)
+    traced = _with_dataset(replace(traced, config=replace(traced.config, basis=basis)), info, data)
     if checks_inputs:
         if not stored:  # A run as a recipe is repeated with its windows.
             traced = with_windows_of_encoders(traced, begun, info.features)
@@ -242,12 +247,19 @@ def _with_searched_model(traced: TracedConfig, schedule: TrialConfig) -> TracedC
     return filled
 
 
-def _with_dataset(traced: TracedConfig, info: DatasetInfo) -> TracedConfig:
+def _log_kept_modalities(kept: Sequence[str], info: DatasetInfo, config: TrainConfig) -> None:
+    default = added_modalities(info) if config.base_recipe == features().base_recipe else resolve_modalities(info, ())
+    if {*kept} != {*default}:
+        logger.warning(f"note: the work in --out keeps the modalities that it began with: {', '.join(kept)}")
+
+
+def _with_dataset(traced: TracedConfig, info: DatasetInfo, data: str) -> TracedConfig:
     """Fill in what a recipe leaves to the dataset."""
     config = traced.config
-    settings = settings_to_repeat(config, for_dataset(config, clips=sum(shard.clips for shard in info.shards)))
+    clips = count_used(with_annotations(data, info, config.annotations_file or info.annotations))
+    settings = settings_to_repeat(config, for_dataset(config, clips=clips))
     if config.base_recipe == features().base_recipe and not config.modalities:
-        settings["modalities"] = tuple(sorted(info.columns))
+        settings["modalities"] = config.basis.modalities if config.basis else added_modalities(info)
     if config.base_recipe == pretrained().base_recipe and not config.init:
         unread = [name for name in pretrained().modalities if name not in (config.modalities or info.modalities)]
         traced = traced.fill({f"model.encoders.{name}": None for name in unread}, Origin.DATASET)

@@ -8,7 +8,7 @@ from gblend.config.model_config import EPS, POOLING
 from gblend.config.origins import Origin, TracedConfig
 from gblend.config.settings import flatten_settings, nest_settings, setting_of, with_defaults
 from gblend.config.versions import BASE_RECIPE, VERSION_KEY, former_model
-from gblend.data.clip_index import resolve_modalities
+from gblend.data.clip_index import added_modalities, resolve_modalities
 from gblend.data.embedding_source import read_embedding_sources
 from gblend.errors import InputError
 from gblend.methods import find_method
@@ -71,7 +71,7 @@ def with_source_run(
         settings |= {TRAIN_ON: "rest"} if stored["blend"]["train_on"] == "rest" else {}
     elif "waveform" in source.modalities:  # No run reads it by default.
         settings["modalities"] = [name for name in source.modalities if name in info.stored_modalities]
-    usual = tuple(info.columns) if traced.config.base_recipe == features().base_recipe else ()
+    usual = added_modalities(info) if traced.config.base_recipe == features().base_recipe else ()
     modalities = resolve_modalities(info, traced.config.modalities or tuple(settings.get("modalities") or usual))
     settings |= {f"model.encoders.{name}": None for name in STORED_MODALITIES if name not in modalities}
     settings[OTHER_ENCODERS] = {name: code for name, code in settings[OTHER_ENCODERS].items() if name in modalities}

@@ -5,7 +5,7 @@ from collections.abc import Sequence
 
 from gblend.api.settings.begun_work import stored_settings
 from gblend.config import TrainConfig
-from gblend.data.clip_index import resolve_modalities
+from gblend.data.run_source import modalities_of
 from gblend.methods import method_name
 from gblend.methods.own_settings import TRAIN_ON, join_settings
 from gblend.methods.planning import needing_holdout
@@ -21,7 +21,7 @@ def has_choice_of_clips(config: TrainConfig, data: str) -> bool:
 
 def choose_training_clips(config: TrainConfig, methods: Sequence[str], data: str) -> str:
     """Return ``blend.train_on`` for new work. All methods of a comparison get the same clips."""
-    if needing := needing_holdout(methods, resolve_modalities(read_dataset_info(data), config.modalities), config):
+    if needing := needing_holdout(methods, modalities_of(read_dataset_info(data), config), config):
         logger.info(f"holdout clips are needed by {', '.join(needing)}")
     return "rest" if needing else "all"
 
@@ -35,7 +35,7 @@ def group_by_training_clips(
     """
     if config.blend.train_on != "all" or not has_choice_of_clips(config, data):
         return [(config, list(methods))]
-    modalities = resolve_modalities(read_dataset_info(data), config.modalities)
+    modalities = modalities_of(read_dataset_info(data), config)
     begun = {stored.get("method") for stored in stored_settings(out)}
     needing = [name for name in methods if needing_holdout([name], modalities, config, has_begun=name in begun)]
     renamed = [method_name(join_settings(name, {TRAIN_ON: "rest"})) for name in needing]

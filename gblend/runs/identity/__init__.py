@@ -3,6 +3,8 @@
 run_files.py        the settings that identify a run, and whether a directory holds it
 same_work.py        whether stored work matches the requested work
 dataset_location.py where the dataset of a run is now
+changed_clips.py    whether its class names, files, spans or contents have changed since
+begun_basis.py      the modalities, lengths and statistics that begun work keeps
 starting_weights.py checksums of initial weights
 seen_clips.py       the clips that a model has trained on; leaks.py has the notes on scores that include them
 """

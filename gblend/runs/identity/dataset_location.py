@@ -1,7 +1,8 @@
 """Where the dataset of a run or a search is now, and whether a dataset at another path is the same one.
 
 ``config.json`` and ``search.json`` keep the path that the work began with, because checkpoints and the names of shared
-runs have a hash of it. ``data.json`` beside them has the current path, and a checksum of every modality that is read.
+runs have a hash of it. ``data.json`` beside them has the current path, a checksum of every modality that is read, and
+what else the work knows of its clips.
 
 ``data_fingerprint`` alone would not do. It covers ids, labels and feature settings, which a clean and a noisy copy of
 the same videos share. Work of earlier releases has no checksums: its former dataset provides them while it exists, and
@@ -11,9 +12,12 @@ after that the fingerprint decides.
 import logging
 import posixpath
 from collections.abc import Iterator, Mapping, Sequence
-from dataclasses import asdict, dataclass
+from dataclasses import asdict, dataclass, replace
 from typing import Any
 
+from gblend.config.data_basis import DataBasis
+from gblend.data.fingerprints import ClipsIdentity
+from gblend.data.run_data import RunData
 from gblend.errors import InputError, StoreError
 from gblend.schemas.layout import DATASET_FILE
 from gblend.schemas.run import DATA_FILE
@@ -35,6 +39,14 @@ class DatasetLocation:
     path: str
     checksums: Mapping[str, str]
     """By modality (`gblend.storage.shard_files.ShardFiles.modality_checksums`); empty if they are unknown."""
+    basis: DataBasis | None = None
+    clips: ClipsIdentity | None = None
+    """Releases up to 0.15.0 stored neither this nor the basis."""
+
+    @classmethod
+    def of(cls, path: str, loaded: RunData) -> "DatasetLocation":
+        """Describe the clips that were loaded from a path."""
+        return cls(path=path, checksums=loaded.checksums, basis=loaded.basis, clips=loaded.identity)
 
 
 def read_location(directory: str, settings: Mapping[str, Any]) -> DatasetLocation:
@@ -43,15 +55,32 @@ def read_location(directory: str, settings: Mapping[str, Any]) -> DatasetLocatio
     if not exists(path):  # Earlier versions kept a slash at the end of a URL.
         return DatasetLocation(path=str(settings.get("data", "")).rstrip("/"), checksums={})
     try:
-        return DatasetLocation(**read_object(path))
-    except TypeError:
+        values = read_object(path)
+        if "basis" in values:
+            values |= {"basis": DataBasis.from_json(values["basis"]), "clips": ClipsIdentity(**values["clips"])}
+        return DatasetLocation(**values)
+    except (KeyError, TypeError):
         raise InputError(f"{path} is damaged: it must have the keys path and checksums; {DAMAGED}") from None
 
 
 def write_location(directory: str, location: DatasetLocation) -> None:
     """Record where the dataset is. Clips that come from no dataset directory have no checksums, and no record."""
+    values: dict[str, Any] = {"path": location.path, "checksums": location.checksums}
+    if location.basis is not None and location.clips is not None:
+        values |= {"basis": location.basis.to_json(), "clips": asdict(location.clips)}
     if location.checksums:
-        write_json(f"{directory}/{DATA_FILE}", asdict(location))
+        write_json(f"{directory}/{DATA_FILE}", values)
+
+
+def other_contents(before: DatasetLocation, now: DatasetLocation) -> list[str]:
+    """Return the modalities in which the clips of some work differ, as far as its checksums tell."""
+    of_clips = now.checksums if now.clips is None else now.clips.contents
+    if before.clips is not None and now.clips is not None:
+        return [name for name, checksum in of_clips.items() if before.clips.contents.get(name, checksum) != checksum]
+    known = before.checksums
+    return [
+        name for name, of_all in now.checksums.items() if known.get(name, of_all) not in (of_all, of_clips.get(name))
+    ]
 
 
 def describe_other_dataset(
@@ -68,25 +97,8 @@ def describe_other_dataset(
     if not fingerprint or stored.get("data_fingerprint") != fingerprint:
         return [paths], hint
     known = before.checksums or _checksums_at(before.path, list(now.checksums))
-    others = [name for name, checksum in now.checksums.items() if known.get(name, checksum) != checksum]
+    others = other_contents(replace(before, checksums=known), now)
     return ([f"{paths}, with other contents of {' and '.join(others)}"], hint) if others else ([], "")
-
-
-def warn_of_replaced_contents(
-    directory: str, stored: Mapping[str, Any], now: DatasetLocation, *, annotations_file: str | None
-) -> None:
-    """Warn if the dataset at the same path has the same annotations, but other contents than the stored work had.
-
-    That is no error: a dataset that was made again on another processor differs by rounding. With other annotations,
-    clips may have been added that the work does not read.
-    """
-    before = read_location(directory, stored)
-    others = [name for name, checksum in now.checksums.items() if before.checksums.get(name, checksum) != checksum]
-    if others and before.path == now.path.rstrip("/") and read_dataset_info(now.path).annotations == annotations_file:
-        logger.warning(
-            f"warning: {directory} began with other contents of {' and '.join(others)} than {now.path} has now; if "
-            "the media have changed, choose another --out"
-        )
 
 
 def find_dataset(run: str, settings: Mapping[str, Any]) -> str:

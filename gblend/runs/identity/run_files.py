@@ -10,10 +10,12 @@ from gblend.config.roles import Role, names_with
 from gblend.config.rules import RULES
 from gblend.config.settings import flatten_settings, settings_to_repeat
 from gblend.config.versions import VERSION, VERSION_KEY, version_of
+from gblend.data.annotations import is_usable_table
 from gblend.data.run_data import RunData
 from gblend.errors import InputError
 from gblend.methods import RunSpec
-from gblend.runs.identity.dataset_location import DatasetLocation, describe_other_dataset, warn_of_replaced_contents
+from gblend.runs.identity.changed_clips import describe_changed_clips
+from gblend.runs.identity.dataset_location import DatasetLocation, describe_other_dataset
 from gblend.runs.identity.same_work import CODE, code_checksums, work_changes
 from gblend.runs.identity.starting_weights import describe_weights, source_path
 from gblend.schemas.run import CONFIG_FILE, RESULT_FILE, SEARCH_FILE, RunResult, run_result
@@ -164,13 +166,11 @@ def join_refusals(calls: Iterable[Callable[[], Value]]) -> list[Value]:
     return results
 
 
-def finished_run(
-    directory: str, settings: dict[str, Any], checksums: Mapping[str, str] | None = None
-) -> RunResult | None:
+def finished_run(directory: str, settings: dict[str, Any], now: DatasetLocation | None = None) -> RunResult | None:
     """Return a finished run's result, with the predictor and metric that ``settings`` choose; None if unfinished.
 
-    A run with other settings, finished or not, is an `OtherRunsError`. Its dataset may have moved: ``checksums`` belong
-    to the dataset that ``settings`` name.
+    A run with other settings, finished or not, is an `OtherRunsError`. Its dataset may have moved: ``now`` describes
+    the dataset that ``settings`` name.
     """
     finished = exists(f"{directory}/{RESULT_FILE}")
     if not finished and not exists(f"{directory}/{CONFIG_FILE}"):
@@ -178,12 +178,12 @@ def finished_run(
     written = read_object(f"{directory}/{CONFIG_FILE}")
     # If only one of the two runs has patience, only its identity names these settings.
     ignored = () if written.get("patience") and settings.get("patience") else (PREDICT_BY, MEASURE_BY)
-    before, now = (
+    before, after = (
         {name: value for name, value in identifying_settings(each).items() if name not in ignored}
         for each in (written, settings)
     )
-    changes, names = work_changes({**before, VERSION_KEY: version_of(written)}, now)
-    data_change, hint = describe_data_change(directory, written, settings, checksums or {})
+    changes, names = work_changes({**before, VERSION_KEY: version_of(written)}, after)
+    data_change, hint = describe_data_change(directory, written, settings, now)
     if changes := (*changes, *data_change):
         other = OtherRun(directory=directory, is_finished=finished, changes=changes, hint=hint, settings=tuple(names))
         raise OtherRunsError([other])
@@ -191,18 +191,20 @@ def finished_run(
 
 
 def describe_data_change(
-    directory: str, stored: Mapping[str, Any], settings: Mapping[str, Any], checksums: Mapping[str, str]
+    directory: str, stored: Mapping[str, Any], settings: Mapping[str, Any], now: DatasetLocation | None
 ) -> tuple[list[str], str]:
     """Return the changes of the data of a run or a search since it began, and the end of a hint.
 
     The list is empty if nothing but the dataset's path has changed. ``stored`` are the settings that the run or search
     began with.
     """
-    now = DatasetLocation(path=str(settings.get("data", "")), checksums=checksums)
+    now = now or DatasetLocation(path=str(settings.get("data", "")), checksums={})
     other, where = describe_other_dataset(directory, stored, now, fingerprint=settings.get("data_fingerprint", ""))
     changes, hint = _describe_other_clips(stored, settings)
     if not (other or changes):
-        warn_of_replaced_contents(directory, stored, now, annotations_file=stored.get(ANNOTATIONS_FILE))
+        files = stored.get(ANNOTATIONS_FILE) or "", settings.get(ANNOTATIONS_FILE) or ""
+        changes = describe_changed_clips(directory, stored, now, files=files)
+        hint = _former_annotations_hint(stored, settings) if changes else ""
     return [*other, *changes], hint or where
 
 
@@ -212,10 +214,16 @@ def _describe_other_clips(stored: Mapping[str, Any], settings: Mapping[str, Any]
     before, now = (flatten_settings(each).get(f"blend.{HOLDOUT_LIMIT}") for each in (stored, settings))
     if before not in (None, now) and stored.get(ANNOTATIONS_FILE) == settings.get(ANNOTATIONS_FILE):
         return ["the holdout clips or the data have changed"], f", or go on with --blend.holdout-max-clips {before}"
-    file, hint = stored.get(ANNOTATIONS_FILE), ""
-    if file and file != settings[ANNOTATIONS_FILE] and exists(f"{settings['data']}/{file}"):
-        hint = f", or go on with the annotations that it began with: --annotations-file {file}"
-    return ["the clips, annotations or features of the dataset have changed"], hint
+    return ["the clips, annotations or features of the dataset have changed"], _former_annotations_hint(
+        stored, settings
+    )
+
+
+def _former_annotations_hint(stored: Mapping[str, Any], settings: Mapping[str, Any]) -> str:
+    file = stored.get(ANNOTATIONS_FILE)
+    if not file or file == settings[ANNOTATIONS_FILE] or not is_usable_table(settings["data"], file):
+        return ""
+    return f", or go on with the annotations that it began with: --annotations-file {file}"
 
 
 RAY_PREFIX = "ray-"

@@ -197,7 +197,9 @@ def identify_stored_clips(clips: StoredClipDataset, runs: Sequence[SeenClips]) -
     return ScoredClips(
         clip_ids=list(clips.index.clip_ids),
         uris=list(clips.index.uris),
-        digests=read_digests(Store(clips.reader.files.data)) if has_files else {},
+        digests=read_digests(Store(clips.reader.files.data))
+        if has_files and clips.reader.info.features.modalities
+        else {},
         tensors=dict(zip(modalities, _stored_tensor_keys(clips, modalities).T, strict=True)),
         origins=stored_origins(clips) if has_files else (),
     )
@@ -259,7 +261,7 @@ def seen_in_training(data: RunData, refit_splits: Sequence[str]) -> SeenClips:
 
     has_media = bool(data.inputs.features.modalities)
     digests = read_digests(Store(clips.reader.files.data))
-    by_file = {uri: digests.get(uri, NO_DIGEST) for uri in clips.index.uris if has_media or uri in digests}
+    by_file = {uri: digests.get(uri, NO_DIGEST) for uri in clips.index.uris if has_media}
     files = seen_files(by_file, origins=stored_origins(clips) if by_file else ())
     parts = [files.keys]
 

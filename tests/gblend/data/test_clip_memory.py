@@ -89,6 +89,6 @@ def test_a_changed_dataset_is_read_again(tmp_path):
     config = replace(PLAIN, modalities=("text",))
     for value in (1.0, 2.0):
         names = [clip.name for split in clips.values() for clip in split]
-        write_column(root, "text", spec, {name: np.full(2, value, np.float32) for name in names})
+        write_column(root, "text", spec, {name: np.full(2, value * (name == "t"), np.float32) for name in names})
         (batch,) = measuring_loader(load_run_data(str(root), config).splits["test"], [0], batch_size=1, rank=0, world=1)
         assert batch.arrays["text"].tolist() == [[value, value]]

@@ -90,8 +90,11 @@ def test_the_network_gets_standardised_channels_first(data):
     assert loaded.shapes == {"pose": (3, 4)}
     batch = next(measuring_loader(loaded.splits["test"], range(6), batch_size=6, rank=0, world=1))
     inputs = to_inputs(batch.arrays, loaded.spec)["pose"]
+    training = np.concatenate(
+        [tensor_of(clip) for clip in (*loaded.train.index.clip_ids, *loaded.heldout_ids)], dtype=float
+    )
     for at, position in enumerate(batch.position.tolist()):
-        expected = (tensor_of(f"test{position}") - [10, 9, 0]) / [5, 5, 2]
+        expected = (tensor_of(f"test{position}") - training.mean(axis=0)) / training.std(axis=0)
         np.testing.assert_allclose(inputs[at], expected.T, rtol=1e-5, atol=1e-6)
 
 

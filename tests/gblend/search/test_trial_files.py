@@ -12,6 +12,8 @@ from gblend.search.trial_files import (
     write_reached,
 )
 from gblend.search.trial_results import TrialEpoch
+from gblend.storage.dataset_files import read_dataset_info
+from tests.support.edited_datasets import Collection
 
 TRIAL_CONFIG = TrialConfig(method="online", settings={"blend.first_epochs": 3, "blend.shrinkage": "noise"})
 POINT = {"method": "online", "first": 3}
@@ -68,12 +70,13 @@ def test_trials_are_sorted_by_number(tmp_path):
 
 
 def test_a_search_on_corrected_data_can_go_on_with_the_annotations_that_it_began_with(tmp_path):
-    (tmp_path / "annotations-1.parquet").touch()
-    begun = {"data": str(tmp_path), "data_fingerprint": "a", "annotations_file": "annotations-1.parquet"}
+    data = Collection(tmp_path, has_videos=False).store().path
+    file = read_dataset_info(data).annotations
+    begun = {"data": data, "data_fingerprint": "a", "annotations_file": file}
     write_search(str(tmp_path), begun)
     require_same_search(str(tmp_path), begun)
     corrected = {**begun, "data_fingerprint": "b", "annotations_file": "annotations-2.parquet"}
-    with pytest.raises(ValueError, match=r"of the dataset have changed\).*: --annotations-file annotations-1.parquet"):
+    with pytest.raises(ValueError, match=rf"of the dataset have changed\).*: --annotations-file {file}"):
         require_same_search(str(tmp_path), corrected)
 
 

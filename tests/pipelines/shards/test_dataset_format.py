@@ -6,7 +6,7 @@ from dataclasses import replace
 import pytest
 
 from gblend.data.clip_index import read_index
-from gblend.data.fingerprints import fingerprint
+from gblend.data.fingerprints import fingerprints
 from gblend.pipelines.build_manifest import build_manifest
 from gblend.pipelines.manifest import CheckedManifest
 from gblend.pipelines.settings import PreprocessConfig
@@ -91,7 +91,7 @@ def test_a_run_of_release_0_1_0_recognises_its_data():
     info = read_dataset_info(str(STORED))
     splits = [read_index(str(STORED), info, split, info.features.modalities) for split in ("train", "val", "test")]
     run = json.loads((STORED.parent / "runs" / "naive" / "config.json").read_text())
-    assert fingerprint(info.features, splits) == run["data_fingerprint"]
+    assert fingerprints([info.features], splits) == [run["data_fingerprint"]]
 
 
 @pytest.mark.skipif(not STORED.is_dir(), reason=f"no stored dataset at {STORED}")
