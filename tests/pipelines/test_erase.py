@@ -33,13 +33,13 @@ FLAGS = "--modalities rgb logmel waveform --rgb.fps 10 --rgb.short-side-px 16 --
 
 
 def stored_bytes(data, clip):
-    """Return the start of all that the first shard stores of a clip."""
+    """Return what the first shard stores of a clip."""
     cells = {}
     for name, column in (("rgb", "frames"), ("waveform", "sound"), ("logmel", "values"), ("levels", "values")):
         table = pa.ipc.open_file(data / f"train/00000/{name}.arrow")
         cells[name] = next(b for b in map(table.get_batch, range(4)) if b["clip_id"][0].as_py() == clip)[column]
     return [
-        cells["rgb"][0][0].as_py(),
+        b"".join(cells["rgb"][0].as_py()),
         cells["waveform"][0].as_py(),
         cells["logmel"].flatten().to_numpy().tobytes(),
         cells["levels"].flatten().to_numpy().tobytes(),
