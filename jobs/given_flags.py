@@ -1,7 +1,10 @@
 """Tell a job which flags its command has. The parsed values do not show that, because a flag may repeat a default."""
 
-from collections.abc import Iterable
+import inspect
+from collections.abc import Iterable, Sequence
 from dataclasses import replace
+from functools import partial
+from itertools import takewhile
 from typing import Any
 
 
@@ -24,3 +27,33 @@ def with_given_flags(arguments: dict[str, Any], words: Iterable[str]) -> dict[st
     return (
         arguments | {"compute": replace(compute, keep=keep)} if compute and getattr(compute, "gpus", 0) else arguments
     )
+
+
+def values_of(flag: str, words: Sequence[str]) -> list[str]:
+    """Return the values of a flag before the command is parsed. If it is repeated, the last one counts.
+
+    >>> values_of("--modalities", ["--modalities", "rgb", "flow", "--out", "a"]), values_of("--out", ["--out=a"])
+    (['rgb', 'flow'], ['a'])
+    """
+    values = []
+    for at, word in enumerate(words):
+        if word == flag:
+            values = list(takewhile(lambda value: not value.startswith("--"), words[at + 1 :]))
+        elif word.startswith(f"{flag}="):
+            values = [word.removeprefix(f"{flag}=")]
+    return values
+
+
+def value_of(flag: str, words: Sequence[str]) -> str:
+    """Return the first of `values_of`; empty without the flag."""
+    return next(iter(values_of(flag, words)), "")
+
+
+def with_dataset_of_recipe(job: Any, words: Sequence[str]) -> Any:
+    """Return a job whose defaults are the settings of its ``--recipe``, so that flags are checked with them."""
+    recipe = value_of("--recipe", words)
+    if not (recipe and callable(job) and {"recipe", "rgb"} <= inspect.signature(job).parameters.keys()):
+        return job
+    from gblend.api.preprocessing import recipe_arguments  # Not at the top, for a quick `--help`.
+
+    return partial(job, **recipe_arguments(recipe, values_of("--modalities", words), out=value_of("--out", words)))

@@ -25,6 +25,7 @@ COMMON_FLAGS = {
         "--manifest FILE": "list of clips from `gblend manifest`",
         "--videos DIR": "root directory of the media files",
         "--out DIR": "dataset directory",
+        "--recipe NAME": "store what this recipe or run reads, such as kinetics-r3d50",
         "--modalities NAME...": "some of rgb, flow, logmel and waveform",
         "--rgb.fps RATE": "frames stored per second",
         "--rgb.short-side-px N": "size of the stored frames",
@@ -38,7 +39,7 @@ COMMON_FLAGS = {
     "train": {
         **_DATA,
         "--out DIR": "run directory",
-        "--method NAME": "default: equal; or naive, offline, online and others",
+        "--method NAME": "naive, equal, offline, online and others; the default follows the recipe",
         "--patience N": "stop after N epochs without a better score on val",
         "--schedule FILE": "best.json of `gblend tune`",
         "--log NAME...": "trackers: tensorboard, mlflow or wandb",

@@ -9,16 +9,15 @@ from functools import partial
 from typing import Any, Literal
 
 import gblend
+from gblend.api.preprocessing import DEFAULT_MODALITIES, FLOW, LIMITS, LOGMEL, RGB, WAVEFORM, decoding_settings
 from gblend.jobs.cli import main, prints_log
 from gblend.jobs.terminal import Result
 from gblend.pipelines.dataset import PreprocessConfig, preview
 from gblend.pipelines.decoding.clip_types import DecodeLimits
 from gblend.process.machine_limits import limit_cpus
-from gblend.schemas.features import MODALITIES, FlowSpec, LogmelSpec, RgbSpec, StoredModality, WaveformSpec
+from gblend.schemas.features import FlowSpec, LogmelSpec, RgbSpec, StoredModality, WaveformSpec
 from gblend.storage.paths import absolute
 from gblend.workers.session import connect
-
-RGB, FLOW, LOGMEL, WAVEFORM, LIMITS = RgbSpec(), FlowSpec(), LogmelSpec(), WaveformSpec(), DecodeLimits()
 
 
 @prints_log
@@ -27,7 +26,8 @@ def preprocess(
     manifest: str,
     videos: str,
     out: str,
-    modalities: tuple[StoredModality, ...] = MODALITIES,
+    recipe: str = "",
+    modalities: tuple[StoredModality, ...] = DEFAULT_MODALITIES,
     max_error_rate: float = 0.05,
     clips_per_shard: int | None = None,
     on_change: Literal["refuse", "redo"] = "refuse",
@@ -52,6 +52,8 @@ def preprocess(
         videos: Root directory of the media files, or of `.npz` or `.npy` files with features, or a table of features.
             Path or fsspec URL.
         out: Dataset directory to write. Path or fsspec URL.
+        recipe: Store what this recipe reads: its name, `module:function`, or a run directory, which gives the settings
+            of its own dataset. The other flags win over it.
         modalities: Modalities to compute. Modalities that the dataset has already stay in it.
         max_error_rate: The job fails if a larger share of the clips fails.
         clips_per_shard: Most clips per shard, the unit of work and of resuming. Default: chosen for the manifest, so
@@ -69,7 +71,14 @@ def preprocess(
         max_cpus: Most CPUs to take, of this machine or of a cluster. Default: all.
         dry_run: Only estimate how long the job will take and how much it will store. It tries a few clips for that.
     """
-    specs: dict[str, Any] = {"rgb": rgb, "flow": flow, "logmel": logmel, "waveform": waveform}
+    specs: dict[str, Any] = {
+        "modalities": modalities,
+        "rgb": rgb,
+        "flow": flow,
+        "logmel": logmel,
+        "waveform": waveform,
+        "limits": limits,
+    }
     options: dict[str, Any] = {
         "videos": absolute(videos),
         "out": absolute(out),
@@ -77,17 +86,13 @@ def preprocess(
         "clips_per_shard": clips_per_shard,
         "on_change": on_change,
         "erase_removed": erase_removed,
-        "limits": limits,
         "follow_links": follow_links,
     }
     if dry_run:
-        from gblend.api.preprocessing import feature_spec
-
+        features, limits = decoding_settings(recipe, out=out, **specs)
         with limit_cpus(max_cpus):
-            return _preview(
-                PreprocessConfig(manifest=absolute(manifest), features=feature_spec(modalities, **specs), **options)
-            )
-    dataset = gblend.preprocess(manifest, modalities=modalities, max_cpus=max_cpus, **specs, **options)
+            return _preview(PreprocessConfig(manifest=absolute(manifest), features=features, limits=limits, **options))
+    dataset = gblend.preprocess(manifest, recipe=recipe or None, max_cpus=max_cpus, **specs, **options)
     return Result(path=dataset.path, data=dataset.counts)
 
 

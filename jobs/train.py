@@ -40,7 +40,8 @@ def train(
         method: uni:<modality>, linear, naive, dropout, early-stop, pretrain, umt, ogm-ge, i2m2, equal, pretrain+equal,
             linear+equal, mmpareto, detached, fixed, uncertainty, tracked, probe-free, offline, online, ensemble,
             ensemble+naive, or your own as module:Class. Default: the method of the schedule or of the run that has
-            begun in OUT, or equal. Flags that only estimated weights need choose online.
+            begun in OUT, or equal. The recipes for Kinetics, AudioSet and EPIC-KITCHENS, and flags that only estimated
+            weights need, choose online.
         seed: Seed of the initialization, batches, windows and dropout. Default: 0. A run as the recipe brings its
             method and seed.
         schedule: `best.json` of a search. Its settings replace the recipe's settings, and flags replace both.

@@ -21,7 +21,7 @@ from tests.support.recorded_steps import (
     windows_by_clip,
     write_timed_clips,
 )
-from tests.test_guides import ONE_AUDIO_BLOCK, ONE_CPU, guide_commands, with_flags, with_passes, write_checkpoints
+from tests.test_guides import ONE_AUDIO_BLOCK, ONE_CPU, guide_commands, with_flags, write_checkpoints
 
 pytestmark = [pytest.mark.slow, pytest.mark.release, pytest.mark.in_process]
 
@@ -43,7 +43,7 @@ def record_runs(guide, directory, flags):
     """Return the steps of each run of a guide's comparison, with those of its probes and its refit."""
     (command,) = [each for each in guide_commands(guide, directory) if each[0] == "compare"]
     with recording_steps() as steps:
-        assert main(with_passes(with_flags(command, f"{SMALL} {flags}"), steps_per_pass=1)) == 0
+        assert main(with_flags(command, f"{SMALL} {flags}")) == 0
     runs = []
     for step in steps:
         has_trained = bool(runs) and any(each.stream == RUN_STREAM for each in runs[-1])

@@ -5,7 +5,6 @@ A test may scale a number to its data, but switches no flag off, because that wo
 """
 
 import json
-import math
 import re
 import runpy
 import shlex
@@ -74,13 +73,8 @@ def script_commands(text, directory):
 
 
 def guide_commands(name, directory, *, with_dry_runs=False):
-    """The commands of a guide, with those of the shared steps where it says to follow them, up to `FLOW_SECTION`."""
-    shared = sections("guides/large-datasets.md")
-    text = re.sub(
-        r"Follow \[.*?\]\(large-datasets\.md#(.*?)\)",
-        lambda link: shared[link[1]],
-        (DOCS / "guides" / f"{name}.md").read_text().partition(FLOW_SECTION)[0],
-    )
+    """The commands of a guide, up to `FLOW_SECTION`."""
+    text = (DOCS / "guides" / f"{name}.md").read_text().partition(FLOW_SECTION)[0]
     return [command for command in script_commands(text, directory) if with_dry_runs or "--dry-run" not in command]
 
 
@@ -108,15 +102,6 @@ def with_flags(command, flags):
     flag_of = [max((at for at in starts if at <= position), default=0) for position in range(len(command))]
     groups = ([word for _, word in group] for _, group in groupby(zip(flag_of, command, strict=True), lambda x: x[0]))
     return [word for group in groups if group[0] not in replacements for word in group] + replacements
-
-
-def with_passes(command, *, steps_per_pass):
-    """Scale ``--min-epoch-steps``, if a command has it, so that an epoch has as many passes as on Kinetics."""
-    if "--min-epoch-steps" not in command:
-        return command
-    steps = int(command[command.index("--min-epoch-steps") + 1])
-    passes = math.ceil(steps / (KINETICS_CLIPS / gb.recipes.paper_r3d50().batch_size))
-    return with_flags(command, f"--min-epoch-steps {passes * steps_per_pass}")
 
 
 def run_commands(commands, capsys, **more_flags):
@@ -328,10 +313,10 @@ def test_the_training_command_of_a_guide_learns_a_task_of_its_shape(guide, label
     }
     write_features(tmp_path, features, labels, splits)
     (command,) = [each for each in guide_commands(guide, tmp_path) if each[0] == "compare"]
-    trained = TRAINING_CLIPS[guide] * (1 - gb.recipes.paper_r3d50().blend.holdout_share)
-    command = with_passes(command, steps_per_pass=round(trained / gb.recipes.paper_r3d50().batch_size))
     narrow = f"{ONE_CPU} --modalities a b --model.tensor-width 128 --model.fused-hidden 256"
     narrow += f" --methods naive {' '.join(blending)}"
+    if guide == "audioset":  # The recipe has weights only for its own modalities.
+        narrow += f" --blend.fixed-weights {' '.join(map(str, gb.recipes.audioset_r3d50().blend.fixed_weights))}"
     if guide == "epic-kitchens":  # It fine-tunes: the features stand for pre-trained encoders.
         narrow += " --model.visual-weights None --model.audio-weights None"
         narrow += " --model.tensor-encoder none --model.fused-layers 0"
@@ -379,7 +364,7 @@ def test_the_guide_for_kinetics_trains_on_flow_too(tmp_path, capsys):
         for at, name in enumerate(names):
             ordinary_clip(tmp_path / f"videos/{split}/{name}_000010_000020.mp4", hz=300.0 + 10 * at + count)
     with_flow = script_commands(sections("guides/kinetics.md")["with-optical-flow"], tmp_path)
-    commands = [guide_commands("kinetics", tmp_path)[0], *(with_passes(each, steps_per_pass=1) for each in with_flow)]
+    commands = [guide_commands("kinetics", tmp_path)[0], *with_flow]
     run_commands(commands, capsys)
     runs = {run.method: read_run(run.path) for run in gb.load_comparison(tmp_path / "flow-comparison").runs}
     assert {*runs} == {"uni:rgb", "uni:flow", "uni:logmel", "naive", "offline"}
@@ -391,8 +376,7 @@ def test_the_guide_for_kinetics_has_the_windows_of_the_authors(monkeypatch, caps
     _, preprocess, _, compare = assert_taken(guide_commands("kinetics", "/data")[:4], monkeypatch, capsys)
     config = compare["config"]
     assert 45e6 <= config.epochs * KINETICS_CLIPS * passes_per_epoch(KINETICS_CLIPS, config) <= 54e6
-    passes = [passes_per_epoch(clips, config) for clips in (199_000, 200_000, 249_000, 250_000)]
-    assert passes == [6, 5, 5, 4], "as the guide says"
+    assert {passes_per_epoch(clips, config) for clips in (10, 199_000, 650_000)} == {5}
     assert config.input.frames * config.input.frame_step / preprocess["rgb"].fps == 16 / 15
 
 

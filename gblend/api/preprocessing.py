@@ -4,6 +4,7 @@ from collections.abc import Sequence
 from dataclasses import replace
 from typing import Any, Literal
 
+import gblend
 from gblend.api.dataset import Dataset
 from gblend.api.dataset_writing import write_dataset
 from gblend.api.manifest import Manifest
@@ -19,11 +20,22 @@ from gblend.schemas.features import (
     FlowSpec,
     LogmelSpec,
     RgbSpec,
+    StoredModality,
     WaveformSpec,
 )
 from gblend.storage.paths import PathLike, absolute
 
+# A recipe replaces an argument that is one of these objects, and no other, even an equal one.
+DEFAULT_MODALITIES: tuple[StoredModality, ...] = tuple(name for name in MODALITIES)
 RGB, FLOW, LOGMEL, WAVEFORM, LIMITS = RgbSpec(), FlowSpec(), LogmelSpec(), WaveformSpec(), DecodeLimits()
+DEFAULTS = {
+    "modalities": DEFAULT_MODALITIES,
+    "rgb": RGB,
+    "flow": FLOW,
+    "logmel": LOGMEL,
+    "waveform": WAVEFORM,
+    "limits": LIMITS,
+}
 
 
 def preprocess(
@@ -31,7 +43,8 @@ def preprocess(
     *,
     out: PathLike,
     videos: PathLike | None = None,
-    modalities: Sequence[str] = MODALITIES,
+    recipe: "gblend.recipes.Recipe | None" = None,
+    modalities: Sequence[str] = DEFAULT_MODALITIES,
     rgb: RgbSpec = RGB,
     flow: FlowSpec = FLOW,
     logmel: LogmelSpec = LOGMEL,
@@ -52,6 +65,8 @@ def preprocess(
         manifest: A `Manifest`, or its Parquet file.
         out: Dataset directory.
         videos: Root directory of the media files. Default: the root of the `Manifest`.
+        recipe: What `gblend.fit` takes as one. It sets those of the next six arguments that you leave out, so that the
+            dataset has what the recipe reads. A run gives the settings of its own dataset.
         modalities: Some of ``rgb``, ``flow``, ``logmel`` and ``waveform``. Modalities that are stored already stay.
         rgb: Frame sampling. Optical flow is computed on the same frames.
         flow: Optical flow.
@@ -71,7 +86,9 @@ def preprocess(
     if not videos:
         raise InputError("videos= must name the root directory of the media files, because the manifest is a file")
     require_one_of("on_change", on_change, ("refuse", "redo"))
-    features = feature_spec(modalities, rgb=rgb, flow=flow, logmel=logmel, waveform=waveform)
+    features, limits = decoding_settings(
+        recipe, out=out, modalities=modalities, rgb=rgb, flow=flow, logmel=logmel, waveform=waveform, limits=limits
+    )
     with limit_cpus(max_cpus):
         counts = write_dataset(
             manifest,
@@ -88,10 +105,34 @@ def preprocess(
     return Dataset(out, counts=counts)
 
 
-def feature_spec(modalities: Sequence[str], **specs: Any) -> FeatureSpec:
-    """Return the feature spec, with the modalities in their stored order and the weights of RAFT resolved."""
-    modalities = [modalities] if isinstance(modalities, str) else modalities
-    for name in modalities:
+def recipe_arguments(recipe: "gblend.recipes.Recipe", modalities: Sequence[str], *, out: PathLike) -> dict[str, Any]:
+    """Return the arguments of `preprocess` that a recipe sets. Without ``modalities``, it has its own."""
+    from gblend.api.settings.recipe_dataset import dataset_of_recipe  # Only here, for a quick start without a recipe.
+
+    settings = dataset_of_recipe(recipe, modalities, out=absolute(out) if out else "")
+    return {name: getattr(settings.features, name) for name in ("modalities", *STORED_MODALITIES)} | {
+        "limits": settings.limits
+    }
+
+
+def decoding_settings(
+    recipe: "gblend.recipes.Recipe | None", *, out: PathLike, **arguments: Any
+) -> tuple[FeatureSpec, DecodeLimits]:
+    """Return the features and the limits of a job, given its `DEFAULTS` by name.
+
+    The features have the modalities in their stored order, and the weights of RAFT resolved.
+    """
+    if isinstance(arguments["modalities"], str):
+        arguments["modalities"] = [arguments["modalities"]]
+    for name in arguments["modalities"]:
         require_one_of("modalities", name, STORED_MODALITIES)
-    features = FeatureSpec(modalities=tuple(name for name in STORED_MODALITIES if name in modalities), **specs)
-    return replace(features, flow=resolve_flow_spec(features.flow)) if "flow" in modalities else features
+    if recipe:
+        given = {name: value for name, value in arguments.items() if value is not DEFAULTS[name]}
+        arguments = recipe_arguments(recipe, given.get("modalities", ()), out=out) | given
+    modalities, limits = arguments.pop("modalities"), arguments.pop("limits")
+    features = FeatureSpec(modalities=tuple(name for name in STORED_MODALITIES if name in modalities), **arguments)
+    if recipe:
+        from gblend.api.settings.recipe_dataset import warn_of_small_frames  # As above.
+
+        warn_of_small_frames(recipe, features)
+    return replace(features, flow=resolve_flow_spec(features.flow)) if "flow" in modalities else features, limits

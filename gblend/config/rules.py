@@ -38,7 +38,8 @@ def repeats_windows(settings: Settings) -> bool:
     Only work of earlier releases does that. With balanced sampling or a transform, it too draws windows for each step.
     """
     draws_by_step = settings["sampling"] == "balanced" or any(settings["input"]["transforms"].values())
-    return settings[PASS_WINDOWS] == "repeated" and settings["min_epoch_steps"] > 0 and not draws_by_step
+    has_passes = settings["min_epoch_steps"] > 0 or settings["epoch_passes"] > 1
+    return settings[PASS_WINDOWS] == "repeated" and has_passes and not draws_by_step
 
 
 def _may_read(settings: Settings, *modalities: str) -> bool:

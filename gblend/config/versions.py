@@ -71,6 +71,21 @@ SMALL_MODEL_OF_VERSION_6 = {
 SAME_MODEL = ("features", "pretrained", "paper-r3d50", "ogm-resnet18")
 """Recipes that version 7 has not changed. Any other name may hide ``small-cpu``."""
 
+LARGE_DATASET_RECIPES = ("kinetics-r3d50", "audioset-r3d50", "epic-csn152")
+"""Variants of ``paper-r3d50`` since 0.16.0. A ``name`` that users gave their own settings does not stand for them."""
+
+
+def base_recipe_of(stored: Settings) -> str:
+    """Return the built-in recipe that stored settings derive from, or their name if they tell none.
+
+    >>> base_recipe_of({"name": "demo"}), base_recipe_of({"name": "kinetics-r3d50"})
+    ('demo', '')
+    """
+    recipe = stored.get(BASE_RECIPE, stored.get("name", ""))
+    # Work without this setting is older than the recipes, and its release has taken the name for the recipe.
+    is_older = "data_fingerprint" in stored and "epoch_passes" not in stored
+    return "" if recipe in LARGE_DATASET_RECIPES and (is_older or BASE_RECIPE not in stored) else recipe
+
 
 def version_of(stored: Settings) -> int:
     """Return the version of complete stored settings. Versions 1 and 2 wrote no number, and differ in their keys.
@@ -145,7 +160,7 @@ def upgrade_settings(stored: Settings, *, has_multi_label: bool) -> dict[str, An
     version = version_of(stored)
     upgraded = nest_settings(stored)
     flat = flatten_settings(stored)
-    recipe = upgraded.setdefault(BASE_RECIPE, flat.get("name", ""))
+    recipe = upgraded[BASE_RECIPE] = base_recipe_of(flat)
     former = former_defaults(version, recipe=recipe, has_multi_label=has_multi_label)
     implied = {name: list(v) if isinstance(v, tuple) else v for name, v in former.items() if name not in flat}
     upgraded.get("blend", {}).pop("probe_pass", None)  # It decided where probes train, which changes no result.

@@ -98,7 +98,7 @@ def passes_per_epoch(count: int, config: TrainConfig) -> int:
     >>> passes_per_epoch(200, config), passes_per_epoch(9000, config)
     (3, 1)
     """
-    return max(1, -(-config.min_epoch_steps // steps_per_epoch(count, config.batch_size)))
+    return max(config.epoch_passes, -(-config.min_epoch_steps // steps_per_epoch(count, config.batch_size)))
 
 
 def batch_sizes(count: int, batch_size: int) -> list[int]:

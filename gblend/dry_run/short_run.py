@@ -40,6 +40,7 @@ def shorten(config: TrainConfig, *, clips: int, sampled_clips: int) -> TrainConf
         {
             "epochs": EPOCHS,
             "later": (),
+            "epoch_passes": 1,
             "min_epoch_steps": min(config.min_epoch_steps, MAX_REPEATED_STEPS),
             "blend.first_epochs": 1,
             "blend.next_epochs": 1,

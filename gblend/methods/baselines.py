@@ -133,7 +133,7 @@ class Fixed(Method, name="fixed"):
             if len(weights) != count * heads or not all(map(any, by_task)):
                 order = f", for {', then '.join(task.name for task in tasks.values())}" if count > 1 else ""
                 raise InputError(
-                    f"method fixed needs blend.fixed_weights: one non-negative number for each of "
+                    f"method fixed needs --blend.fixed-weights: one non-negative number for each of "
                     f"{', '.join(modalities)} and the fused head{order}, not all 0{' of a task' if count > 1 else ''}; "
                     f"got {list(weights)}"
                 )

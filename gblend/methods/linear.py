@@ -91,6 +91,7 @@ class Linear(Method, name="linear"):
             model=ModelConfig(tensor_encoder="none", fused_layers=0),
             loss=LossConfig(class_weights=config.loss.class_weights),
             epochs=1,
+            epoch_passes=1,
             min_epoch_steps=0,
             patience=0,
             later=(),

@@ -43,7 +43,7 @@ def _is_affected(settings: Settings, *, method: str, modalities: Collection[str]
     if not repeats_windows(settings):
         return False
     has_one_pass = steps_per_epoch(clips, settings["batch_size"]) >= settings["min_epoch_steps"]
-    if has_one_pass or method_of_row(method).has_solver:
+    if (has_one_pass and settings["epoch_passes"] == 1) or method_of_row(method).has_solver:
         return False
     window = InputConfig.from_json(settings["input"])
     alone = modality_of_row(name_in_row(method))

@@ -1,5 +1,9 @@
-"""What the trials, the race and the final comparison of a search cost, in branch epochs."""
+"""What the trials, the race and the final comparison of a search cost, in branch epochs.
 
+An epoch counts once for each of its ``epoch_passes``.
+"""
+
+import math
 from collections.abc import Sequence
 from dataclasses import dataclass, replace
 
@@ -7,7 +11,7 @@ from gblend.config import TrainConfig
 from gblend.methods import Online, RunSpec, find_method, with_needed_runs
 from gblend.runs.identity.run_files import read_result
 from gblend.runs.progress import branch_epochs
-from gblend.schemas.run import RESULT_FILE
+from gblend.schemas.run import CONFIG_FILE, RESULT_FILE
 from gblend.search.final_comparison import first_equal_rows, winner_and_baselines
 from gblend.search.near_recipe import UNCUT_TRIALS
 from gblend.search.race import LEADERS
@@ -15,6 +19,7 @@ from gblend.search.recipe_spaces import RATE
 from gblend.search.search_config import CUTTING, Search, SearchOptions
 from gblend.search.trial_config import TrialConfig
 from gblend.search.trial_task import shared_config, shared_runs_id
+from gblend.storage.documents import read_optional
 from gblend.storage.files import exists, list_directory
 
 
@@ -88,7 +93,10 @@ def _run_costs(search: Search, method: str, config: TrainConfig) -> dict[str, fl
     """Return the cost of a run and of those that it builds on, by method."""
     names, fraction = search.modalities_of(config), config.blend.probe_fraction
     runs = with_needed_runs([RunSpec(method=method, seed=0)], names, config)
-    return {run.method: branch_epochs(run.method, config, modalities=len(names), probe_share=fraction) for run in runs}
+    epochs = {
+        run.method: branch_epochs(run.method, config, modalities=len(names), probe_share=fraction) for run in runs
+    }
+    return {name: config.epoch_passes * each for name, each in epochs.items()}
 
 
 def cost_after(search: Search, trial: TrialConfig, epoch: int) -> float:
@@ -97,7 +105,7 @@ def cost_after(search: Search, trial: TrialConfig, epoch: int) -> float:
     config = method.configure(trial.config(search.recipe))
     modalities = len(search.modalities_of(config))
     probes = (modalities + 1) * config.blend.probe_fraction * method.probe_epochs(config, epoch)
-    return method.count_models(modalities) * (config.epochs - epoch) + probes
+    return config.epoch_passes * (method.count_models(modalities) * (config.epochs - epoch) + probes)
 
 
 def _whole_cost(search: Search, trial: TrialConfig) -> float:
@@ -123,8 +131,12 @@ def final_cost(search: Search, winner: TrialConfig) -> float:
 def trained_branch_epochs(part: str) -> float:
     """Return the cost of the finished runs in the directory of the race or of the final comparison."""
     files = [f"{run}/{RESULT_FILE}" for row in _subdirectories(part) for run in _subdirectories(row)]
-    results = map(read_result, filter(exists, files))
-    return float(sum(result.branch_epochs - result.borrowed_epochs for result in results))
+    return math.fsum(_own_branch_epochs(file) for file in files if exists(file))
+
+
+def _own_branch_epochs(file: str) -> float:
+    result, settings = read_result(file), read_optional(file.removesuffix(RESULT_FILE) + CONFIG_FILE)
+    return settings.get("epoch_passes", 1) * (result.branch_epochs - result.borrowed_epochs)
 
 
 def _subdirectories(path: str) -> list[str]:

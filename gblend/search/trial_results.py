@@ -39,11 +39,13 @@ class TrialEpoch:
     """Cost so far in branch epochs, with estimates of weights and runs that the trial builds on."""
     seconds: float
     """Wall time so far, with estimates and evaluation, but without runs that the trial builds on."""
+    passes: int = 1
+    """The setting ``epoch_passes``. An epoch costs a branch epoch for each pass."""
 
     @property
     def estimation_epochs(self) -> float:
         """The part of `branch_epochs` that was spent on estimating weights."""
-        return self.branch_epochs - self.epoch
+        return self.branch_epochs - self.passes * self.epoch
 
 
 @dataclass(frozen=True, kw_only=True, slots=True)
@@ -113,6 +115,7 @@ TRIALS_SCHEMA = pa.schema(
                         pa.field("value", pa.float64()),
                         pa.field("branch_epochs", pa.float64(), nullable=False),
                         pa.field("seconds", pa.float64(), nullable=False),
+                        pa.field("passes", pa.int32(), nullable=False),
                     ]
                 )
             ),

@@ -155,8 +155,9 @@ class TrialEvaluator:
             epoch=epoch,
             super_epoch=1 + sum(end < epoch for end in ends),
             value=score.value,
-            branch_epochs=trainer.branch_epochs + len(task.needed) * task.config.epochs,
+            branch_epochs=task.config.epoch_passes * (trainer.branch_epochs + len(task.needed) * task.config.epochs),
             seconds=time.monotonic() - trainer.started_s,
+            passes=task.config.epoch_passes,
         )
         goes_on = True
         if distributed.rank() == 0:

@@ -12,8 +12,7 @@ metadata:
   name: gblend-preprocess
 spec:
   entrypoint: >-
-    gblend preprocess --manifest /shared/clips.parquet --videos /shared/videos --out /shared/data
-    --modalities rgb flow logmel --rgb.fps 15 --rgb.short-side-px 256 --rgb.codec h264 --flow.downscale 2
+    gblend preprocess --recipe kinetics-r3d50 --manifest /shared/clips.parquet --videos /shared/videos --out /shared/data
   shutdownAfterJobFinishes: true
   # The loss of the head node ends a job; it is submitted again, on a new cluster, and goes on: what was finished is kept.
   # KubeRay 1.7 fails a job for good after 300 s without the dashboard, unless its operator has a larger

@@ -15,8 +15,7 @@ metadata:
   name: gblend-train
 spec:
   entrypoint: >-
-    gblend train paper-r3d50 --data /shared/data --out /shared/runs/online --method online --gpus 8
-    --modalities rgb flow logmel
+    gblend train kinetics-r3d50 --data /shared/data --out /shared/runs/online --gpus 8
   shutdownAfterJobFinishes: true
   # The job replaces lost workers itself (--restarts). This retry is for the loss of the head node: the job continues on
   # a new cluster from its last save. Use 0 if a useless retry after an error costs too much.

@@ -21,8 +21,8 @@ metadata:
   name: gblend-tune
 spec:
   entrypoint: >-
-    gblend tune paper-r3d50 --data /shared/data --out /shared/search --space schedules --num-samples 8 --no-retrain --gpus 8
-    --modalities rgb flow logmel --max-concurrent 2
+    gblend tune kinetics-r3d50 --data /shared/data --out /shared/search --space schedules --num-samples 8 --no-retrain
+    --epoch-passes 1 --gpus 8 --max-concurrent 2
   shutdownAfterJobFinishes: true
   # Two trials of eight GPUs train side by side; a search that is submitted again keeps those that ended.
   # The job replaces lost workers itself (--restarts). This retry is for the loss of the head node: the job continues on

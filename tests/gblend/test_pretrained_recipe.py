@@ -12,7 +12,6 @@ import torch
 import transformers
 
 import gblend as gb
-from gblend.api.settings.pretrained_dataset import preprocess_flags
 from gblend.api.settings.resolve import resolve_config
 from gblend.config.settings import to_flags
 from gblend.inference.export.onnx_export import MASK_PREFIX, OUTPUT_PREFIX
@@ -21,10 +20,10 @@ from gblend.networks.backbones.backbone import ImageFormat
 from gblend.networks.backbones.from_transformers import config_to_json
 from gblend.networks.make_model import make_model
 from gblend.runs.memory_count import MEASURED_CLIPS, count_memory
+from tests.gblend.test_preprocess_recipe import PRETRAINED
 from tests.support.default_encoders import write_class_folders, write_encoders
 from tests.support.gpu_memory import A10G
 from tests.support.trained_runs import estimates_of, parameters
-from tests.test_guides import guide_commands
 
 pytestmark = pytest.mark.slow
 
@@ -36,7 +35,7 @@ def root(tmp_path_factory):
     root = tmp_path_factory.mktemp("pretrained")
     videos = write_class_folders(root / "videos", range(6))
     assert main(shlex.split(f"manifest folder --videos {videos} --out {root}/clips.parquet --val 0.2 --test 0.2")) == 0
-    assert main([*preprocess(root, "data"), *preprocess_flags(RECIPE)]) == 0
+    assert main([*preprocess(root, "data"), "--recipe", "pretrained"]) == 0
     return root
 
 
@@ -60,13 +59,13 @@ def train(data, out, *flags):
         ("--modalities rgb waveform", "rgb of 128 px, waveform"),
     ],
 )
-def test_a_dataset_with_other_features_gets_the_command_of_the_guide(root, tmp_path, capsys, flags, stored):
+def test_a_dataset_with_other_features_gets_the_flags_of_the_recipe(root, tmp_path, capsys, flags, stored):
     assert main([*preprocess(root, tmp_path.name), *flags.split()]) == 0
     capsys.readouterr()
     assert train(root / tmp_path.name, tmp_path / "run") == 1
     (line,) = capsys.readouterr().err.splitlines()
     assert f"reads rgb of 224 px, waveform, and {root / tmp_path.name} has {stored};" in line
-    assert shlex.split(re.findall("`gblend (.*)`", line)[0])[7:] == guide_commands("own-videos", "/shared")[1][7:]
+    assert shlex.split(re.findall("`gblend (.*)`", line)[0])[7:] == PRETRAINED.split()
     assert not (tmp_path / "run").exists()
 
 

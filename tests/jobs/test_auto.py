@@ -243,11 +243,11 @@ def test_wrong_paths_are_rejected_and_nothing_is_written(arguments, message, cap
 
 
 @pytest.mark.usefixtures("short_epochs")
-def test_the_python_example_of_the_readme_prints_a_prediction(capsys):
+def test_the_python_example_of_the_manual_prints_a_prediction(capsys):
     write_tree(".mkv")
     Path("my clips").rename("videos")
     write_clip(Path("new.mkv"), 1, 0)
-    (example,) = re.findall(r"```python\n(.*?)```", (ROOT / "README.md").read_text(), flags=re.DOTALL)
+    (example,) = re.findall(r"```python\n(.*?)```", (ROOT / "docs/auto.md").read_text(), flags=re.DOTALL)
     exec(example.replace("new.mp4", "new.mkv"), {})
     assert capsys.readouterr().out.splitlines()[-1].startswith("class1 ")
 

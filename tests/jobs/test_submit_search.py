@@ -20,7 +20,7 @@ from gblend.jobs.cli import main
 from gblend.search.trial_files import load_trials, read_reached, trial_directory
 from tests.support.media import steady, tone, write_media
 from tests.support.small_classifiers import BLUE, RED, image
-from tests.test_guides import ONE_CPU, SMALL, guide_commands, with_flags, with_passes, write_table
+from tests.test_guides import ONE_CPU, SMALL, guide_commands, with_flags, write_table
 
 pytestmark = [pytest.mark.timeout(1500), pytest.mark.release]
 
@@ -98,7 +98,7 @@ def test_the_kinetics_guide_leads_from_the_download_to_predictions_of_a_searched
     store.put(f"{tmp_path}/", root, recursive=True)
     commands = guide_commands("kinetics", root, with_dry_runs=True)
     assert " ".join(each[0] for each in commands) == "manifest preprocess inspect compare compare evaluate tune predict"
-    for command in (with_passes(with_flags(each, FLAGS.get(each[0], "")), steps_per_pass=1) for each in commands):
+    for command in (with_flags(each, FLAGS.get(each[0], "")) for each in commands):
         # The guide does not submit the first two, and test_demo_ray.py submits the others.
         if command[0] in ("manifest", "inspect", "preprocess", "predict"):
             assert main(command) == 0

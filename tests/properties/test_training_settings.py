@@ -247,6 +247,8 @@ def test_mixup_gives_inputs_and_labels_one_partner_and_one_weight_from_its_distr
     [
         ({"batch_size": 12, "epochs": 2}, [12] * 8, [48, 32, 16]),
         ({"batch_size": 16, "min_epoch_steps": 5}, [16] * 6, [48, 32, 16]),
+        ({"batch_size": 16, "epoch_passes": 2, "min_epoch_steps": 1}, [16] * 6, [48, 32, 16]),
+        ({"batch_size": 16, "epoch_passes": 2, "min_epoch_steps": 7}, [16] * 9, [72, 48, 24]),
         ({"sampling": "balanced"}, [24] * 2, [16, 16, 16]),
         ({"blend.holdout_share": 0.25}, [18] * 2, [18, 12, 6]),
         ({"blend.holdout_share": 0.25, "blend.holdout_max_clips": 6}, [21] * 2, [21, 14, 7]),

@@ -4,7 +4,8 @@ A setting has the value of the last of these origins that gives it one:
 
     1  the built-in recipe      with a schedule, the model that it had in the search
     2  the dataset              batch size and modalities of ``features``, the encoders that ``pretrained`` leaves out,
-                                and whether all clips train; the windows that suit the pre-trained encoders
+                                whether all clips train, and whether the recipe's fixed weights apply; the windows that
+                                suit the pre-trained encoders
     3  the hardware             precision, micro-batches and BatchNorm, with ``gpus``
     4  work that has begun      what 1 to 3 gave when it began, and how it reads the dataset
     5  the source run           architecture and windows, with ``init``; pooling, eps or audio width, with weights
@@ -25,7 +26,7 @@ from typing import Any
 from gblend.api.settings.begun_work import started_basis, started_settings
 from gblend.api.settings.encoder_windows import with_windows_of_encoders
 from gblend.api.settings.gpus import gpu_settings
-from gblend.api.settings.pretrained_dataset import check_features
+from gblend.api.settings.recipe_dataset import check_features
 from gblend.api.settings.source_settings import warn_of_replaced_sizes, with_source_run, with_stored_network
 from gblend.api.settings.training_clips import choose_training_clips, has_choice_of_clips
 from gblend.api.settings.weight_settings import (
@@ -44,6 +45,7 @@ from gblend.config.stored_recipe import StoredRecipe
 from gblend.config.train_config import Auto
 from gblend.config.versions import (
     BASE_RECIPE,
+    LARGE_DATASET_RECIPES,
     PRECISE_BN,
     VERSION_KEY,
     changed_defaults,
@@ -54,6 +56,7 @@ from gblend.config.versions import (
 from gblend.data.annotations import read_folds, with_annotations
 from gblend.data.clip_index import added_modalities, resolve_modalities
 from gblend.data.fold_notes import missing_value_notes
+from gblend.data.run_source import modalities_of
 from gblend.errors import InputError
 from gblend.methods.own_settings import TRAIN_ON, override_implied, with_own_settings
 from gblend.networks.pretrained import trained_with
@@ -65,6 +68,8 @@ from gblend.recipes import (
     built_in_defaults,
     features,
     for_dataset,
+    has_fixed_weights_for,
+    has_own_name,
     load_recipe,
     pretrained,
     recipe_to_tune,
@@ -125,6 +130,7 @@ def resolve_settings(
     traced.config.model.encoders.refuse_unused(n for n in AFTER_REGRESSION if not traced.is_open(f"model.encoders.{n}"))
     for note in schedule_notes(file, traced.config) if file else ():
         logger.warning(f"warning: {note}")
+    _warn_of_fewer_passes(traced)
     info = read_dataset_info(data)
     has_multi_label = any(task.kind == "multi" for task in info.tasks)
     begun = started_settings(out, has_multi_label=has_multi_label)
@@ -205,13 +211,23 @@ def _chosen_settings(
     origins = dict.fromkeys(of_recipe, Origin.RECIPE) | dict.fromkeys(changes, Origin.USER)
     scheduled = {} if schedule is None else schedule.settings_for(start)
     # No method may ignore a setting of a configuration, even if a name of its own opens them all to the schedule.
-    is_all_read = isinstance(given, TrainConfig) and given.name not in RECIPES
+    is_all_read = isinstance(given, TrainConfig) and has_own_name(given)
     layers = {
         Origin.SCHEDULE: {name: value for name, value in scheduled.items() if name not in changes},
         Origin.USER: {} if isinstance(given, TrainConfig) else changes,  # A configuration has them already.
     }
     traced = TracedConfig(config=start, origins=origins).set(layers)
     return traced, built_in_defaults(recipe) if is_all_read else recipe.with_settings(scheduled)
+
+
+def _warn_of_fewer_passes(traced: TracedConfig) -> None:
+    """A search may have shortened its epochs to save time, and its schedule keeps that."""
+    passes, of_recipe = traced.config.epoch_passes, built_in_defaults(traced.config).epoch_passes
+    if traced.origin("epoch_passes") is Origin.SCHEDULE and passes < of_recipe:
+        logger.warning(
+            f"note: the schedule has --epoch-passes {passes}, fewer passes than the {of_recipe} of the recipe; to "
+            f"train as long as the recipe, add --epoch-passes {of_recipe}"
+        )
 
 
 def _with_begun_work(
@@ -263,6 +279,8 @@ def _with_dataset(traced: TracedConfig, info: DatasetInfo, data: str) -> TracedC
     if config.base_recipe == pretrained().base_recipe and not config.init:
         unread = [name for name in pretrained().modalities if name not in (config.modalities or info.modalities)]
         traced = traced.fill({f"model.encoders.{name}": None for name in unread}, Origin.DATASET)
+    if config.base_recipe in LARGE_DATASET_RECIPES and not has_fixed_weights_for(config, info.tasks):
+        traced = traced.fill({"blend.fixed_weights": ()}, Origin.DATASET)
     return traced.set({Origin.DATASET: settings})
 
 
@@ -270,13 +288,12 @@ def _require_inputs(config: TrainConfig, info: DatasetInfo, data: str) -> None:
     """Raise `InputError` if a dataset lacks what the recipe of a configuration is made for."""
     if config.base_recipe == features().base_recipe and not config.modalities:
         raise InputError(f"the recipe features needs feature vectors, which {data} lacks; add some with `gblend embed`")
-    if config.base_recipe == pretrained().base_recipe and not config.init:
-        check_features(config, info, data)
-        if not config.model.encoders.pretrained():
-            raise InputError(
-                "the recipe pretrained has no pre-trained encoder left to fine-tune; add rgb or waveform to "
-                "--modalities, or choose another recipe"
-            )
+    check_features(config, config.modalities or modalities_of(info, config), info, data)
+    if config.base_recipe == pretrained().base_recipe and not (config.init or config.model.encoders.pretrained()):
+        raise InputError(
+            "the recipe pretrained has no pre-trained encoder left to fine-tune; add rgb or waveform to "
+            "--modalities, or choose another recipe"
+        )
 
 
 def _folds(data: str, info: DatasetInfo, config: TrainConfig, column: str) -> tuple[str, ...]:

@@ -18,9 +18,11 @@ from typing import Any
 from gblend.config.data_basis import DataBasis
 from gblend.data.fingerprints import ClipsIdentity
 from gblend.data.run_data import RunData
+from gblend.data.run_dataset_info import RunDatasetInfo
 from gblend.errors import InputError, StoreError
+from gblend.schemas import FeatureSpec
 from gblend.schemas.layout import DATASET_FILE
-from gblend.schemas.run import DATA_FILE
+from gblend.schemas.run import CONFIG_FILE, DATA_FILE, INPUTS_FILE
 from gblend.storage.dataset_files import read_dataset_info
 from gblend.storage.documents import DAMAGED, read_object, write_json
 from gblend.storage.files import exists
@@ -118,6 +120,15 @@ def find_dataset(run: str, settings: Mapping[str, Any]) -> str:
         f"the dataset of {run} has moved or was deleted: it is no longer at {before.path}; name its new place with "
         f"--data{example}"
     )
+
+
+def features_of_run(run: str) -> FeatureSpec:
+    """Return the features of a run's dataset. Only a stopped run of an earlier release needs the dataset for that."""
+    if exists(path := f"{run}/{INPUTS_FILE}"):
+        return RunDatasetInfo.from_json(read_object(path), what=path).features
+    settings = read_object(f"{run}/{CONFIG_FILE}")
+    basis = read_location(run, settings).basis
+    return read_dataset_info(find_dataset(run, settings)).features if basis is None else basis.features
 
 
 def is_dataset_of(run: str, settings: Mapping[str, Any], data: str) -> bool:
