@@ -11,6 +11,7 @@ from typing import Any, Literal, get_args
 
 from gblend.errors import InputError
 from gblend.schemas.checks import require, require_number, require_one_of, require_whole
+from gblend.schemas.stored_fields import stored_fields
 
 Algorithm = Literal["dis", "farneback", "tvl1", "raft"]
 Preset = Literal["auto", "ultrafast", "fast", "medium"]
@@ -123,6 +124,19 @@ def kept_pairs(count: int, most: int) -> range:
     return kept
 
 
+FIRST_FIELDS = (
+    "algorithm",
+    "preset",
+    "raft_model",
+    "raft_weights",
+    "raft_weights_sha256",
+    "stride",
+    "bound_px",
+    "codec",
+    "jpeg_quality",
+)
+
+
 @dataclass(frozen=True, kw_only=True, slots=True)
 class FlowSpec:
     """Optical flow between stored frames, quantised to 8 bits. N frames give N - stride flow fields."""
@@ -224,12 +238,8 @@ class FlowSpec:
         >>> FlowSpec(algorithm="tvl1").to_json()
         {'algorithm': 'tvl1', 'stride': 1, 'bound_px': 20.0, 'codec': 'jpeg', 'jpeg_quality': 95}
         """
-        used = [item.name for item in fields(self) if item.name not in self.unread_options]
-        if self.downscale == 1:
-            used.remove("downscale")  # Formats 3 to 5 keep their fingerprints.
-        if self.pairs is None:
-            used.remove("pairs")
-        return {name: getattr(self, name) for name in used}
+        stored = stored_fields(self, always=FIRST_FIELDS)
+        return {name: value for name, value in stored.items() if name not in self.unread_options}
 
     @classmethod
     def from_description(cls, described: Mapping[str, Any]) -> "FlowSpec":

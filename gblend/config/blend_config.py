@@ -26,7 +26,7 @@ class BlendConfig:
     holdout_share: float = field(default=0.2, metadata=roles(Role.CLIPS | Role.HOLDOUT))
     """Share of the training clips that are held out as V. No run trains on them, whatever its method.
     With 0, runs train on all training clips, and V is the split val. Without val, see ``train_on``."""
-    train_on: Literal["auto", "rest", "all"] = field(default="auto", metadata=roles(Role.LATER | Role.SOLVER))
+    train_on: Literal["auto", "rest", "all"] = field(default="auto", metadata=roles(Role.SOLVER))
     """Training clips if ``holdout_share`` is 0 and there is no val: the ``rest`` after V, a share of 0.2, or ``all``.
     ``train`` and ``compare`` take the rest if a method needs holdout clips; otherwise, their ``auto`` is ``all``."""
     holdout_max_clips: int = field(default=20_000, metadata=roles(Role.CLIPS | Role.HOLDOUT | Role.NO_IDENTITY))
@@ -38,9 +38,9 @@ class BlendConfig:
     """Length of the first super-epoch of ``online`` and ``tracked``, in epochs."""
     next_epochs: int = 5
     """Length of the following super-epochs. The last one gets the epochs that remain."""
-    track_since: Literal["super-epoch", "start"] = field(default="super-epoch", metadata=roles(Role.LATER))
+    track_since: Literal["super-epoch", "start"] = "super-epoch"
     """From when ``tracked`` measures O and G: the start of the last ``super-epoch``, or the ``start`` of the run."""
-    encoder_rates: Literal["equal", "weighted"] = field(default="equal", metadata=roles(Role.LATER))
+    encoder_rates: Literal["equal", "weighted"] = "equal"
     """Learning rates of the encoders with ``online``, ``tracked`` and ``fixed``. The paper has ``equal``.
     ``weighted`` multiplies each rate by the loss weight of its modality, over the largest weight of a modality."""
     measure: Literal["loss", "accuracy"] = "loss"
@@ -97,9 +97,9 @@ class BlendConfig:
     """Epochs to train a new fused head on the frozen encoders after a run of all heads. 0 turns this off."""
     ogm_alpha: float = 0.5
     """Strength alpha of ``ogm-ge``, which multiplies the gradient of the leading modality by 1 - tanh(alpha ratio)."""
-    ogm_last_epoch: int = field(default=50, metadata=roles(Role.LATER))
+    ogm_last_epoch: int = 50
     """Last epoch in which ``ogm-ge`` modulates, counted from 0 as in the authors' code."""
-    ogm_noise: float = field(default=1.0, metadata=roles(Role.LATER))
+    ogm_noise: float = 1.0
     """Noise of ``ogm-ge``, in standard deviations of a gradient. 0 is the paper's OGM."""
     rivals: Literal["published", "former"] = "published"
     """``former`` is for runs of ``ogm-ge`` and ``mmpareto`` that 0.3.0 or an earlier release has started."""

@@ -1,7 +1,7 @@
 """Roles of settings: each field declares its roles, and lists of setting names are derived from them.
 
 A setting without a role identifies a run, may differ between the methods of a comparison, and stays the same throughout
-a run. A new setting needs `Role.LATER` and a default with which runs train as before, or a row in ``rules.py``.
+a run. A new setting needs a default with which runs train as before, or a row in ``automatic_rules.py``.
 """
 
 from dataclasses import fields, is_dataclass
@@ -14,8 +14,6 @@ class Role(Flag):
     The role of a section holds for all settings in the section.
     """
 
-    LATER = auto()
-    """The setting is newer than the hashes of all settings that name directories, so they omit its default."""
     CHANGEABLE = auto()
     """``later`` can change the setting, which must not decide which epochs, clips or models a run has."""
     NO_IDENTITY = auto()
@@ -51,10 +49,8 @@ def roles(declared: Role) -> dict[type, Role]:
     return {Role: declared}
 
 
-def names_with(config: type, wanted: Role, *, whole_sections: bool = False) -> tuple[str, ...]:
+def names_with(config: type, wanted: Role) -> tuple[str, ...]:
     """Return the dotted names of the settings that have any of some roles, in the order of their fields.
-
-    With ``whole_sections``, the name of a section stands for its settings if the section has the role.
 
     >>> from gblend.config import TrainConfig
     >>> names_with(TrainConfig, Role.GPU)
@@ -65,7 +61,7 @@ def names_with(config: type, wanted: Role, *, whole_sections: bool = False) -> t
         matching = []
         for item in fields(section):
             own = inherited | item.metadata.get(Role, Role(0))
-            if isinstance(item.type, type) and is_dataclass(item.type) and not (whole_sections and own & wanted):
+            if isinstance(item.type, type) and is_dataclass(item.type):
                 matching += names(item.type, f"{prefix}{item.name}.", own)
             elif own & wanted:
                 matching.append(prefix + item.name)

@@ -16,13 +16,12 @@ import json
 import re
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
-from functools import reduce
-from operator import attrgetter, getitem
+from operator import attrgetter
 from typing import Any
 
 from gblend.config.dotted_names import Settings, checked_name, setting_names, with_settings
 from gblend.config.roles import Role, names_with
-from gblend.config.rules import RULES, idle_rules
+from gblend.config.rules import idle_rules
 from gblend.config.train_config import Auto, TrainConfig
 from gblend.errors import InputError
 from gblend.storage.urls import hide_signature
@@ -64,26 +63,6 @@ def with_defaults(settings: Settings, defaults: Settings | None = None) -> dict[
         both = isinstance(value, Mapping) and isinstance(section, Mapping)
         complete[name] = with_defaults(value, section) if both else value
     return complete
-
-
-LATER_SETTINGS = names_with(TrainConfig, Role.LATER, whole_sections=True)
-"""Settings that were added after names of directories had been made from hashes of all settings."""
-
-
-def settings_to_hash(config: TrainConfig) -> dict[str, Any]:
-    """Return the nested settings without the `LATER_SETTINGS` that have their defaults, so that hashes stay stable.
-
-    The `RULES` are left out too: all runs in a directory share them, also if they have former values.
-    """
-    settings = config.to_json()
-    del settings["base_recipe"]
-    del settings["loss"]["multi_label"]  # All runs in a directory have the same value, which was "mean" before it.
-    del settings["blend"]["rivals"]  # Likewise.
-    for name in (*LATER_SETTINGS, *RULES):
-        if name in RULES or attrgetter(name)(config) == attrgetter(name)(TrainConfig(name="")):
-            *sections, field = name.split(".")
-            del reduce(getitem, sections, settings)[field]
-    return settings
 
 
 def differing_settings(runs: Sequence[Settings]) -> list[str]:

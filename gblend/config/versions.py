@@ -23,11 +23,14 @@ When a default changes what is trained, raise `VERSION` and add the former value
 rule gets a row in `gblend.config.rules` instead.
 """
 
+from functools import reduce
+from operator import attrgetter, getitem
 from typing import Any
 
 from gblend.config.model_config import AUDIO_WIDTH, POOLING
 from gblend.config.rules import RULES
-from gblend.config.settings import Settings, flatten_settings, nest_settings, with_defaults
+from gblend.config.settings import Settings, flatten_settings, nest_settings, setting_names, with_defaults
+from gblend.config.train_config import TrainConfig
 from gblend.errors import InputError
 from gblend.storage.urls import without_signatures
 
@@ -73,6 +76,129 @@ SAME_MODEL = ("features", "pretrained", "paper-r3d50", "ogm-resnet18")
 
 LARGE_DATASET_RECIPES = ("kinetics-r3d50", "audioset-r3d50", "epic-csn152")
 """Variants of ``paper-r3d50`` since 0.16.0. A ``name`` that users gave their own settings does not stand for them."""
+
+
+ALWAYS_HASHED = frozenset(
+    [
+        "name",
+        "modalities",
+        "fold",
+        "annotations_file",
+        "epochs",
+        "patience",
+        "batch_size",
+        "precision",
+        "micro_batches",
+        "batch_norm",
+        "missing",
+        "modality_dropout",
+        "input.frames",
+        "input.frame_step",
+        "input.scale_px",
+        "input.jitter_px",
+        "input.crop_px",
+        "input.mel_frames",
+        "input.mel_alignment",
+        "input.flip",
+        "input.time_masks",
+        "input.band_masks",
+        "model.visual_block",
+        "model.visual_depth",
+        "model.visual_layers",
+        "model.visual_residual",
+        "model.visual_width",
+        "model.visual_grid",
+        "model.visual_weights",
+        "model.r2plus1d_middle",
+        "model.audio_stem",
+        "model.audio_depth",
+        "model.audio_layers",
+        "model.audio_residual",
+        "model.audio_width",
+        "model.audio_weights",
+        "model.encoders.rgb",
+        "model.encoders.flow",
+        "model.encoders.logmel",
+        "model.encoders.waveform",
+        "model.encoders.other",
+        "model.encoders.trained",
+        "model.encoders.last_blocks",
+        "model.encoders.learning_rate_factor",
+        "model.encoders.size_px",
+        "model.fusion",
+        "model.mid_stages",
+        "model.se_reduction",
+        "model.nl_reduction",
+        "model.lmf_rank",
+        "model.token_layers",
+        "model.token_heads",
+        "model.fused_hidden",
+        "model.fused_dropout",
+        "optim.name",
+        "optim.learning_rate",
+        "optim.momentum",
+        "optim.weight_decay",
+        "optim.schedule",
+        "optim.milestones",
+        "optim.warmup_epochs",
+        "optim.clip_norm",
+        "blend.holdout_share",
+        "blend.holdout_max_clips",
+        "blend.holdout_seed",
+        "blend.first_epochs",
+        "blend.next_epochs",
+        "blend.measure",
+        "blend.probe_end",
+        "blend.generalization_discount",
+        "blend.overfitting_floor",
+        "blend.shrinkage",
+        "blend.smoothing",
+        "blend.weight_cap",
+        "blend.fused_floor",
+        "blend.scale",
+        "blend.fixed_weights",
+        "blend.probes",
+        "blend.staleness",
+        "blend.probe_epochs",
+        "blend.probe_fraction",
+        "blend.reuse",
+        "blend.start",
+        "blend.refit_epochs",
+        "blend.ogm_alpha",
+        "blend.refit_on",
+        "blend.pareto_gain",
+        "blend.teacher_strength",
+        "loss.label_smoothing",
+        "loss.class_weights",
+        "loss.callable",
+        "later",
+        "predict_by",
+        "measure_by",
+    ]
+)
+"""The settings that existed when hashes first named directories. Add none: others count unless at their default."""
+
+HASHED_TOGETHER = tuple(f"input.transforms.{name}" for name in ("rgb", "flow", "logmel", "waveform", "other"))
+"""Stored hashes have all of these settings if any differs from its default."""
+
+NEVER_HASHED = (BASE_RECIPE, MULTI_LABEL_LOSS, RIVALS, *RULES)
+"""All runs in a directory share these settings, also if they have former values."""
+
+
+def settings_to_hash(config: TrainConfig) -> dict[str, Any]:
+    """Return the nested settings whose hash names a directory. A new setting at its default leaves it as it is."""
+    default = type(config)(name="")
+    names = setting_names(config)
+    changed = {name for name in names if attrgetter(name)(config) != attrgetter(name)(default)}
+    if not changed.isdisjoint(HASHED_TOGETHER):
+        changed.update(HASHED_TOGETHER)
+    hashed = (ALWAYS_HASHED | changed).difference(NEVER_HASHED)
+    values = config.to_json()
+    settings: dict[str, Any] = {}
+    for path in (name.split(".") for name in names if name in hashed):
+        section = reduce(lambda parent, key: parent.setdefault(key, {}), path[:-1], settings)
+        section[path[-1]] = reduce(getitem, path, values)
+    return settings
 
 
 def base_recipe_of(stored: Settings) -> str:

@@ -12,8 +12,8 @@ from dataclasses import dataclass, replace
 from typing import Any
 
 from gblend.config import BlendConfig, ComputeConfig, TrainConfig
-from gblend.config.settings import parse_change, settings_to_hash, settings_to_repeat
-from gblend.config.versions import VERSION_KEY, upgrade_settings
+from gblend.config.settings import parse_change, settings_to_repeat
+from gblend.config.versions import VERSION_KEY, settings_to_hash, upgrade_settings
 from gblend.methods import Equal, Online, RunSpec, find_method
 from gblend.methods.names import is_custom
 from gblend.methods.planning import METHOD_SETTINGS

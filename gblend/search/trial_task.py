@@ -16,7 +16,7 @@ import ray
 
 from gblend.config import BlendConfig, TrainConfig
 from gblend.config.roles import Role, names_with
-from gblend.config.settings import settings_to_hash
+from gblend.config.versions import settings_to_hash
 from gblend.methods import Online, RunSpec, needed_runs
 from gblend.networks import distributed
 from gblend.runs.identity.run_files import HOLDOUT_LIMIT

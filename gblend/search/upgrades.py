@@ -9,9 +9,10 @@ from typing import Any
 
 from gblend.config.compute_config import GPU_SETTINGS
 from gblend.config.rules import RULES
-from gblend.config.settings import LATER_SETTINGS
 from gblend.config.versions import (
+    ALWAYS_HASHED,
     HOLDOUT_LIMIT,
+    NEVER_HASHED,
     PRECISE_BN,
     RIVALS,
     VERSION_KEY,
@@ -74,7 +75,8 @@ def _schedule_version(path: str, values: Mapping[str, Any]) -> int:
     search = posixpath.join(posixpath.dirname(path), "search.json")
     if exists(search) and (version := version_of(read_object(search))) < 3:
         return version
-    if values.get("about", {}).get("recipe") != "features" or values["settings"].keys() & {*LATER_SETTINGS}:
+    has_later_setting = bool(values["settings"].keys() - {*ALWAYS_HASHED, *NEVER_HASHED})
+    if values.get("about", {}).get("recipe") != "features" or has_later_setting:
         return 2
     _warn_of_unknown_release(path)
     return 1

@@ -9,7 +9,7 @@ from torch import nn
 
 import gblend as gb
 from gblend.api.settings.resolve import resolve_config
-from gblend.config.settings import settings_to_hash
+from gblend.config.versions import settings_to_hash
 from gblend.data.inputs import to_inputs
 from gblend.recipes import ChangedRecipe, paper_r3d50
 from gblend.schemas import FeatureSpec, RgbSpec
