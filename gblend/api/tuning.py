@@ -24,6 +24,7 @@ from gblend.search.search_spaces import SearchSpace
 from gblend.search.trial_files import collect_trials, discard_trial, load_trials
 from gblend.search.trial_results import Trial, count_unfinished
 from gblend.search.trial_task import SHARED_DIRECTORY
+from gblend.storage.files import Store
 from gblend.storage.job_log import save_log
 from gblend.storage.outputs import claim_output
 from gblend.storage.paths import PathLike, absolute
@@ -170,6 +171,7 @@ def tune(
         return prepare_search(checked, is_dry_run=True).cost
     with claim_output(request.out):
         prepared = prepare_search(checked, is_dry_run=False)
+        Store(request.out).clear_unfinished("")
         logger.info(str(prepared.cost))
         budget = Budget(request.out, samples=prepared.options.samples, limit_s=time_limit_s)
         with budget.recorded():

@@ -112,7 +112,9 @@ class ShardEmbedder:
     @cached_property
     def source(self) -> EmbeddingSource:
         """How the features are made."""
-        config, identity, reads = self.config, self._encoder.identity, self._encoder.reads
+        config = self.config
+        identity = self._encoder.identity
+        reads = self._encoder.reads
         source = EmbeddingSource(
             encoder=config.encoder,
             weights_sha256=identity.sha256,

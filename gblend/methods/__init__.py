@@ -48,3 +48,30 @@ from gblend.methods.names import (
     name_in_row,
 )
 from gblend.methods.planning import check_methods, needed_runs, with_needed_runs
+
+__all__ = [
+    "Equal",
+    "Fixed",
+    "Linear",
+    "Method",
+    "MethodLike",
+    "Naive",
+    "Offline",
+    "Online",
+    "RunSpec",
+    "SuperEpoch",
+    "Tracked",
+    "Unimodal",
+    "all_methods",
+    "check_methods",
+    "find_method",
+    "is_custom",
+    "label_of_row",
+    "method_name",
+    "method_of_row",
+    "method_order",
+    "modality_of_row",
+    "name_in_row",
+    "needed_runs",
+    "with_needed_runs",
+]

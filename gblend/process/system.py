@@ -171,6 +171,12 @@ def raise_thread_limit() -> int | None:
     return None if hard == resource.RLIM_INFINITY else hard
 
 
+def cgroup_thread_limits() -> list[tuple[int, int]]:
+    """Return ``pids.max`` of each cgroup of this process that has one, with its threads. It also limits root."""
+    limits = ((_read(group / "pids.max"), _read(group / "pids.current")) for group in _cgroups("pids"))
+    return [(int(limit), int(used or 0)) for limit, used in limits if limit.isdecimal()]
+
+
 def count_user_threads() -> int:
     """Return the threads of all other processes of the user that this process can see."""
     others = (path for path in PROC.glob("[0-9]*/status") if path.parent.name != str(os.getpid()))

@@ -13,9 +13,6 @@ from gblend.ray_internals.names import find, missing_text
 
 logger = logging.getLogger(PROGRESS)
 
-HEAD_NODE = "node:__internal_head__"
-"""Resource that only the head node has. Submitted jobs run there, and with them the controllers of Ray Train."""
-
 READ_STORE = "ray.experimental.internal_kv:_internal_kv_get"
 
 

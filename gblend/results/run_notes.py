@@ -147,7 +147,8 @@ def require_useful(run: FinishedRun) -> None:
 
 
 def _diverged_heads(run: FinishedRun) -> list[str]:
-    return [head for head, score in run.kept_train_scores.items() if score.count and not math.isfinite(score.loss_nats)]
+    scores = run.kept_train_scores
+    return [head for head, score in scores.items() if score.count > 0 and not math.isfinite(score.loss_nats)]
 
 
 def _unscored(result: RunResult) -> list[str]:

@@ -106,9 +106,12 @@ def verdict_columns(table: ComparisonTable, predictors: Sequence[PredictorRow]) 
         _number_column("cost", (row.training.cost for row in rows), 2),
         _text_column("runs at epoch 0", (str(row.training.runs_at_epoch_0 or "") for row in rows)),
     ]
-    epochs = _number_column("epochs", (row.training.epochs for row in rows), 0)
-    clips = _text_column("clips", (str(table.clips_of(row)) for row in rows))
-    columns += [column for column in (epochs, clips) if len({cell.text for cell in column.cells} - {""}) > 1]
+    for column in (
+        _number_column("epochs", (row.training.epochs for row in rows), 0),
+        _text_column("clips", (str(table.clips_of(row)) for row in rows)),
+    ):
+        if len({cell.text for cell in column.cells} - {""}) > 1:
+            columns.append(column)
     return [column for column in columns if column.is_filled]
 
 

@@ -108,5 +108,6 @@ def _train_score(run: FinishedRun, task: str, metric: str) -> float:
 
 
 def _train_scores(run: FinishedRun, task: str) -> list[HeadScore]:
-    predictor, scores = plain_predictor(run.result), run.kept_train_scores.items()
+    predictor = plain_predictor(run.result)
+    scores = run.kept_train_scores.items()
     return [score for head, score in scores if branch_of(head) == predictor and task in ("", task_key_of(head))]

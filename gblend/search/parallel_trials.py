@@ -12,8 +12,8 @@ from gblend.workers.placement import (
     Resources,
     amounts_text,
     count_fitting_workers,
+    driver_bytes_of,
     fitting_runs,
-    head_bytes_of,
     needs_text,
     resources_of,
     without_clips,
@@ -22,8 +22,8 @@ from gblend.workers.resources import added_runs, cluster_nodes
 
 logger = logging.getLogger(__name__)
 
-SINGLE_HEAD_BYTES = 150_000_000
-"""Memory that a trial of one worker takes on the head node, where it has only Tune's process."""
+SINGLE_DRIVER_BYTES = 150_000_000
+"""Memory that a trial of one worker takes on the driver's node, where it has only Tune's process."""
 
 
 def with_parallel_trials(
@@ -31,7 +31,7 @@ def with_parallel_trials(
 ) -> SearchOptions:
     """Return the options with the numbers of parallel runs on the connected cluster, and log the reason."""
     nodes = cluster_nodes()
-    count, why = max_parallel_trials(nodes, compute, asked, plan, head_bytes=free_memory_bytes())
+    count, why = max_parallel_trials(nodes, compute, asked, plan, driver_bytes=free_memory_bytes())
     if can_add_nodes() and not (asked or compute.parallel_runs):
         why += "; the autoscaler adds the nodes of one trial, or with --max-concurrent of more"
     logger.info(why)
@@ -46,13 +46,13 @@ def max_parallel_trials(
     asked: int | None,
     plan: Plan | None = None,
     *,
-    head_bytes: int | None = None,
+    driver_bytes: int | None = None,
 ) -> tuple[int, str]:
     """Return how many trials can run in parallel, and a sentence that explains the number.
 
     It is at least one, because `gblend.workers.resources.require_room` has refused a cluster that cannot grow to that.
-    The user can ask for more. ``plan`` has runs that need as much memory as the trials, and ``head_bytes`` is the free
-    memory of the driver's node.
+    The user can ask for more. ``plan`` has runs that need as much memory as the trials, and ``driver_bytes`` is the
+    free memory of the driver's node.
 
     >>> max_parallel_trials([{"CPU": 4.0}, {"CPU": 5.0}], ComputeConfig(workers=2), None)
     (4, '4 trials side by side: the cluster has room for 9 workers of 1 CPU, and a trial has 2')
@@ -66,20 +66,22 @@ def max_parallel_trials(
     trial_bytes = _trial_bytes(compute)
     if plan is not None and (in_memory := _count_in_memory(nodes, compute, plan)) < count:
         count = in_memory
-        why = _memory_text(needs_text(memory_bytes=plan.memory_bytes, head_bytes=trial_bytes))
-    if head_bytes is not None and (on_head := max(1, head_bytes // trial_bytes)) < count:
-        count = on_head
-        why = _memory_text(f"each takes {trial_bytes / 1e9:g} GB of the {head_bytes / 1e9:.1f} free on the head node")
+        why = _memory_text(needs_text(memory_bytes=plan.memory_bytes, driver_bytes=trial_bytes))
+    if driver_bytes is not None and (on_driver := max(1, driver_bytes // trial_bytes)) < count:
+        count = on_driver
+        why = _memory_text(
+            f"each takes {trial_bytes / 1e9:g} GB of the {driver_bytes / 1e9:.1f} free on the driver's node"
+        )
     return count, f"{_side_by_side(count)}: {why}"
 
 
 def _count_in_memory(nodes: Sequence[Resources], compute: ComputeConfig, plan: Plan) -> int:
     nodes = without_clips(nodes, compute, [plan])
-    return fitting_runs(nodes, compute, memory_bytes=plan.memory_bytes, head_bytes=_trial_bytes(compute))
+    return fitting_runs(nodes, compute, memory_bytes=plan.memory_bytes, driver_bytes=_trial_bytes(compute))
 
 
 def _trial_bytes(compute: ComputeConfig) -> int:
-    return head_bytes_of(compute) or SINGLE_HEAD_BYTES
+    return driver_bytes_of(compute) or SINGLE_DRIVER_BYTES
 
 
 def _side_by_side(count: int) -> str:

@@ -5,7 +5,7 @@ import subprocess
 import sys
 
 from gblend.errors import InputError
-from gblend.process.system import count_user_threads, raise_thread_limit
+from gblend.process.system import cgroup_thread_limits, count_user_threads, raise_thread_limit
 
 PRIVATE_CLUSTER_THREADS = 400
 """Threads of a private cluster that trains on two workers, as measured with Ray 2.61 on two cores."""
@@ -46,3 +46,9 @@ def prepare_for_head(*, threads: int) -> None:
             f"`ulimit -u` allows you {limit} processes and threads, but Ray needs about {threads}{others}; "
             "ask the administrator for a higher hard limit, such as 4096"
         )
+    for limit, used in cgroup_thread_limits():
+        if limit < threads + used:
+            raise InputError(
+                f"pids.max of your cgroup allows {limit} processes and threads, of which {used} are in use, but Ray "
+                f"needs about {threads}; raise it to 4096 or more, as by Docker's --pids-limit or systemd's TasksMax"
+            )

@@ -8,7 +8,6 @@ import torch
 from gblend.config import ComputeConfig
 from gblend.errors import InputError
 from gblend.process.machine_limits import NodeTypes, count_cores, free_memory_bytes
-from gblend.ray_internals.submission import HEAD_NODE
 from gblend.runs.plan import Plan
 from gblend.storage.shard_cache import GIB
 from gblend.storage.shared_memory import FREE_SHARE
@@ -19,9 +18,12 @@ MIN_LOGGED_BYTES = 2**27
 ACCELERATOR, ACCELERATOR_AMOUNT = "accelerator_type:", 0.001
 """Prefix of the resource that Ray gives a node for its type of GPU, and the amount that a worker requests."""
 
-GROUP_HEAD_BYTES = 940_000_000
-"""Memory that a run of several workers takes on the head node, as measured with Ray 2.61: the controller of Ray Train
-with its helpers, the group's relay, and in a search Tune's process."""
+DRIVER_NODE = "gblend:driver"
+"""Key that marks the resources of the driver's node. Ray Train puts the controller of a run there, head or not."""
+
+GROUP_DRIVER_BYTES = 940_000_000
+"""Memory that a run of several workers takes on the driver's node, as measured with Ray 2.61: the controller of Ray
+Train with its helpers, the group's relay, and in a search Tune's process."""
 
 Resources = Mapping[str, float]
 """Amounts by Ray's names, such as ``CPU`` and ``GPU``."""
@@ -94,21 +96,23 @@ def _count_parts(available: float, amount: float, *, whole: bool = False) -> int
     return math.floor(available / amount + 1e-6)
 
 
-def head_bytes_of(compute: ComputeConfig) -> int:
+def driver_bytes_of(compute: ComputeConfig) -> int:
     """Return the memory of the processes that Ray starts for a run, beside its workers."""
-    return GROUP_HEAD_BYTES if compute.world_size > 1 else 0
+    return GROUP_DRIVER_BYTES if compute.world_size > 1 else 0
 
 
-def fitting_runs(nodes: Iterable[Resources], compute: ComputeConfig, *, memory_bytes: int, head_bytes: int = 0) -> int:
+def fitting_runs(
+    nodes: Iterable[Resources], compute: ComputeConfig, *, memory_bytes: int, driver_bytes: int = 0
+) -> int:
     """Return the number of runs that can train at the same time, at least one, because the memory is an estimate.
 
     ``nodes`` are the free resources of every node, with ``memory`` in bytes. Each worker needs ``memory_bytes``, and
-    each run ``head_bytes`` on the head node.
+    each run ``driver_bytes`` on the driver's node.
 
-    >>> nodes = [{"CPU": 4.0, "memory": 8e9, HEAD_NODE: 1.0}, {"CPU": 2.0, "memory": 8e9}]
+    >>> nodes = [{"CPU": 4.0, "memory": 8e9, DRIVER_NODE: 1.0}, {"CPU": 2.0, "memory": 8e9}]
     >>> [fitting_runs(nodes, ComputeConfig(), memory_bytes=size) for size in (0, 3_000_000_000, 9_000_000_000)]
     [6, 4, 1]
-    >>> fitting_runs(nodes, ComputeConfig(), memory_bytes=3_000_000_000, head_bytes=1_000_000_000)
+    >>> fitting_runs(nodes, ComputeConfig(), memory_bytes=3_000_000_000, driver_bytes=1_000_000_000)
     3
     """
     nodes = list(nodes)
@@ -116,24 +120,24 @@ def fitting_runs(nodes: Iterable[Resources], compute: ComputeConfig, *, memory_b
 
     def fits(runs: int) -> bool:
         left = [
-            {**node, "memory": node.get("memory", 0.0) - runs * head_bytes} if HEAD_NODE in node else node
+            {**node, "memory": node.get("memory", 0.0) - runs * driver_bytes} if DRIVER_NODE in node else node
             for node in nodes
         ]
         return count_fitting_workers(left, worker) >= runs * compute.world_size
 
-    most = _within_head(nodes, count_fitting_workers(nodes, worker) // compute.world_size, head_bytes=head_bytes)
+    most = _within_driver(nodes, count_fitting_workers(nodes, worker) // compute.world_size, driver_bytes=driver_bytes)
     return next(filter(fits, range(most, 1, -1)), 1)
 
 
-def _within_head(nodes: Iterable[Resources], runs: int, *, head_bytes: int) -> int:
-    """Return a number of runs, or fewer if the head node lacks ``head_bytes`` for each."""
-    heads = (node["memory"] for node in nodes if head_bytes and HEAD_NODE in node and "memory" in node)
-    return min([runs, *(int(memory // head_bytes) for memory in heads)])
+def _within_driver(nodes: Iterable[Resources], runs: int, *, driver_bytes: int) -> int:
+    """Return a number of runs, or fewer if the driver's node lacks ``driver_bytes`` for each."""
+    drivers = (node["memory"] for node in nodes if driver_bytes and DRIVER_NODE in node and "memory" in node)
+    return min([runs, *(int(memory // driver_bytes) for memory in drivers)])
 
 
-def needs_text(*, memory_bytes: int, head_bytes: int) -> str:
+def needs_text(*, memory_bytes: int, driver_bytes: int) -> str:
     """Return the memory of a run, for a line that says why it limits the runs at the same time."""
-    of_ray = f", and Ray {head_bytes / 1e9:.1f} GB for each run" if head_bytes else ""
+    of_ray = f", and Ray {driver_bytes / 1e9:.1f} GB for each run" if driver_bytes else ""
     return f"each worker needs about {memory_bytes / 1e9:.1f} GB{of_ray}"
 
 
@@ -145,7 +149,7 @@ def runs_at_once(nodes: Iterable[Resources], compute: ComputeConfig, plans: Sequ
     nodes, pending = list(nodes), sum(plan.pending for plan in plans)
     if compute.parallel_runs is not None:
         return min(pending, compute.parallel_runs), None
-    needs = {"memory_bytes": max(plan.memory_bytes for plan in plans), "head_bytes": head_bytes_of(compute)}
+    needs = {"memory_bytes": max(plan.memory_bytes for plan in plans), "driver_bytes": driver_bytes_of(compute)}
     nodes = without_clips(nodes, compute, plans)
     count = min(pending, fitting_runs(nodes, compute, **needs))
     if count == min(pending, fitting_runs(nodes, compute, memory_bytes=0)):
@@ -170,7 +174,7 @@ def runs_on_added_nodes(
     in_memory = count_fitting_workers(without_clips(nodes, compute, plans), with_memory)
     if compute.parallel_runs is not None or in_memory < count_fitting_workers(nodes, worker):
         return 0
-    wanted = _within_head(nodes, wanted, head_bytes=head_bytes_of(compute))
+    wanted = _within_driver(nodes, wanted, driver_bytes=driver_bytes_of(compute))
     if gpus is None or compute.gpus_per_worker == 0:
         return wanted
     return min(wanted, _workers_on_gpus(gpus, compute) // compute.world_size)

@@ -16,6 +16,7 @@ from gblend.process.reservation import own_reservation
 from gblend.runs.plan import Plan
 from gblend.workers.in_trial import nodes_beside_trials, trial_bundles
 from gblend.workers.placement import (
+    DRIVER_NODE,
     Resources,
     amounts_text,
     count_fitting_workers,
@@ -37,8 +38,10 @@ modalities is one set."""
 
 
 def cluster_nodes() -> list[Resources]:
-    """Return the resources that workers can have on every live node."""
-    return [own_reservation().left_of(node) for node in ray.nodes() if node["Alive"]]
+    """Return the resources that workers can have on every live node. That of this process has `DRIVER_NODE`."""
+    marks = {ray.get_runtime_context().get_node_id(): {DRIVER_NODE: 1.0}}
+    alive = (node for node in ray.nodes() if node["Alive"])
+    return [{**own_reservation().left_of(node), **marks.get(node["NodeID"], {})} for node in alive]
 
 
 def free_nodes() -> Sequence[Resources]:

@@ -100,6 +100,34 @@ def test_a_job_does_not_wait_for_the_cpu_that_its_entrypoint_holds(job_server, p
     assert re.search(r"error: 2 workers .* room for 1; .* entrypoint holds another 1 CPU", ended.stdout)
 
 
+CONTROLLER = """
+import sys, time, ray, ray.train.torch
+from gblend.workers.placement import DRIVER_NODE
+from gblend.workers.resources import cluster_nodes
+ray.init()
+if len(sys.argv) == 1:
+    while not (others := [n["NodeID"] for n in ray.nodes() if "node:__internal_head__" not in n["Resources"]]):
+        time.sleep(0.2)
+    print("second node:", others[0])
+    sys.exit()
+ray.train.torch.TorchTrainer(lambda: None, run_config=ray.train.RunConfig(storage_path=sys.argv[1])).fit()
+(controller,) = [a for a in ray._private.state.actors().values() if a["ActorClassName"] == "TrainController"
+                 and a["JobID"] == ray.get_runtime_context().get_job_id()]
+(charged,) = [node["NodeID"] for node, left in zip(ray.nodes(), cluster_nodes()) if DRIVER_NODE in left]
+with open(f"{sys.argv[1]}/nodes.txt", "w") as file:
+    print(controller["Address"]["NodeID"], charged, file=file)
+"""
+
+
+@pytest.mark.release
+def test_the_controllers_memory_is_charged_to_the_worker_node_that_has_the_driver(job_server, tmp_path):
+    (second,) = re.findall(r"^second node: (\w+)", job_server.ended("-c", CONTROLLER).stdout, flags=re.MULTILINE)
+    selector = f"--entrypoint-label-selector={json.dumps({'ray.io/node-id': second})}"
+    ended = job_server.as_typed(selector, "--", sys.executable, "-c", CONTROLLER, str(tmp_path))
+    assert ended.returncode == 0, ended.stdout + ended.stderr
+    assert (tmp_path / "nodes.txt").read_text().split() == [second, second]
+
+
 LAB_WITH_A_FILE = """
 import pathlib, torch
 FACTOR = float(pathlib.Path("factor.txt").read_text())

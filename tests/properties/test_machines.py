@@ -10,9 +10,8 @@ from hypothesis import given, strategies as st
 
 from gblend.config import ComputeConfig
 from gblend.networks.gpu_support import has_kernels
-from gblend.ray_internals.submission import HEAD_NODE
 from gblend.workers.head_needs import quoted_python
-from gblend.workers.placement import fitting_runs
+from gblend.workers.placement import DRIVER_NODE, fitting_runs
 
 CAPABILITIES = st.sampled_from(sorted(getattr(torch.cuda, "DEVICE_REQUIREMENT", [75])))
 
@@ -41,10 +40,10 @@ def test_no_gpu_is_refused_that_pytorch_accepts(device, built, form):
     st.integers(0, 3),
     st.integers(0, 3),
 )
-def test_as_many_runs_fit_as_can_be_placed_one_by_one(sizes, workers, worker_gb, head_gb):
+def test_as_many_runs_fit_as_can_be_placed_one_by_one(sizes, workers, worker_gb, driver_gb):
     def can_place(runs):
         free = [[cpus, gb] for cpus, gb in sizes]
-        free[0][1] -= runs * head_gb
+        free[0][1] -= runs * driver_gb
         for _ in range(runs * workers):
             node = next((node for node in free if node[0] >= 1 and node[1] >= worker_gb), None)
             if node is None:
@@ -54,6 +53,6 @@ def test_as_many_runs_fit_as_can_be_placed_one_by_one(sizes, workers, worker_gb,
         return free[0][1] >= 0
 
     nodes = [{"CPU": float(cpus), "memory": gb * 1e9} for cpus, gb in sizes]
-    nodes[0][HEAD_NODE] = 1.0
-    needs = {"memory_bytes": worker_gb * 10**9, "head_bytes": head_gb * 10**9}
+    nodes[0][DRIVER_NODE] = 1.0
+    needs = {"memory_bytes": worker_gb * 10**9, "driver_bytes": driver_gb * 10**9}
     assert fitting_runs(nodes, ComputeConfig(workers=workers), **needs) == max([1, *filter(can_place, range(25))])

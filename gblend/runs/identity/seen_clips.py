@@ -207,7 +207,9 @@ def identify_stored_clips(clips: StoredClipDataset, runs: Sequence[SeenClips]) -
 
 def tensor_keys(clips: Iterable[Mapping[str, np.ndarray]]) -> dict[str, Keys]:
     """Return `ScoredClips.tensors`, given the tensors of each clip by modality."""
-    rows = [{name: _keys(f"tensor {name}", [values.tobytes()])[0] for name, values in each.items()} for each in clips]
+    rows = []
+    for tensors in clips:
+        rows.append({name: _keys(f"tensor {name}", [values.tobytes()])[0] for name, values in tensors.items()})
     modalities = {name for row in rows for name in row}
     return {name: np.array([row.get(name, ABSENT) for row in rows], np.int64) for name in modalities}
 

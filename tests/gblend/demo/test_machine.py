@@ -10,10 +10,11 @@ import pytest
 
 from gblend.demo.machine import prepare_machine
 from gblend.demo.ray_log import with_errors_of_ray
-from gblend.errors import ClusterError, JobError
+from gblend.errors import ClusterError, InputError, JobError
 from gblend.jobs.cli import main
 from gblend.process import system
 from gblend.workers import session
+from gblend.workers.head_needs import prepare_for_head
 from tests.support.paths import ROOT
 
 
@@ -79,6 +80,22 @@ def test_the_limit_of_threads_is_raised_or_named(user, platform, hard, said):
     command = [sys.executable, "-c", LIMITED, str(user), platform, str(hard)]
     ended = subprocess.run(command, capture_output=True, text=True, check=False)
     assert said in (ended.stdout + ended.stderr).splitlines()[-1]
+
+
+@pytest.mark.parametrize(("line", "mount"), [("0::/job/task", ""), ("8:pids:/job/task", "pids")])
+def test_the_limit_of_threads_of_a_cgroup_is_named_also_for_root(line, mount, tmp_path, monkeypatch):
+    (tmp_path / "proc/self").mkdir(parents=True)
+    (tmp_path / "proc/self/cgroup").write_text(f"{line}\n")
+    job = tmp_path / "cgroup" / mount / "job"
+    (job / "task").mkdir(parents=True)
+    for name, text in {"task/pids.max": "max", "pids.max": "450", "pids.current": "50"}.items():
+        (job / name).write_text(f"{text}\n")
+    monkeypatch.setattr(system, "PROC", tmp_path / "proc")
+    monkeypatch.setattr(system, "CGROUP", tmp_path / "cgroup")
+    monkeypatch.setattr(system, "user_id", lambda: 0)
+    prepare_for_head(threads=400)
+    with pytest.raises(InputError, match=r"pids\.max of your cgroup allows 450 .* 50 are in use, .* about 401;"):
+        prepare_for_head(threads=401)
 
 
 def test_the_threads_of_the_users_other_programs_count(tmp_path, monkeypatch):

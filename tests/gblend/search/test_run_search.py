@@ -159,14 +159,14 @@ def test_the_number_of_parallel_trials_follows_from_the_cluster():
 
 
 @pytest.mark.parametrize(
-    ("workers", "asked", "head_gb", "count"),
+    ("workers", "asked", "driver_gb", "count"),
     [(2, None, 7.0, 7), (2, None, 0.5, 1), (2, None, 64.0, 24), (2, 12, 7.0, 12), (1, None, 7.0, 46)],
 )
-def test_the_default_number_of_parallel_trials_fits_the_memory_of_the_head(workers, asked, head_gb, count):
+def test_the_default_number_of_parallel_trials_fits_the_memory_of_the_head(workers, asked, driver_gb, count):
     nodes = [{"CPU": 16.0}] * 3
-    found, why = max_parallel_trials(nodes, ComputeConfig(workers=workers), asked, head_bytes=int(head_gb * 1e9))
+    found, why = max_parallel_trials(nodes, ComputeConfig(workers=workers), asked, driver_bytes=int(driver_gb * 1e9))
     assert found == count
-    assert ("on the head node" in why) == (count not in (12, 24))
+    assert ("on the driver's node" in why) == (count not in (12, 24))
 
 
 def test_parallel_trials_obey_parallel_runs_and_memory():

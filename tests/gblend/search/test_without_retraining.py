@@ -117,6 +117,12 @@ def nested_space(draw, config, heads):
     return gb.TrialConfig(method="equal", settings={"optim": {"learning_rate": draw.choice("rate", (1e-4, 0.01))}})
 
 
+def test_a_continued_search_deletes_the_temporary_file_of_a_killed_one(tune, tmp_path):
+    (left := tmp_path / "out/.tmp-0123456789ab-search.json").write_text("{")
+    tune(retrain=False)
+    assert not left.exists()
+
+
 def test_a_space_may_give_its_settings_nested(first, tmp_path, monkeypatch, lines):
     train_trials_here(monkeypatch, seconds=TRIAL_S)
     config = CONFIG.with_settings({"optim.learning_rate": gb.recipes.features().optim.learning_rate})

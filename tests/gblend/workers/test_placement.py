@@ -4,10 +4,10 @@ import pytest
 
 from gblend.config import ComputeConfig, TrainConfig
 from gblend.methods import RunSpec
-from gblend.ray_internals.submission import HEAD_NODE
 from gblend.runs.plan import Plan, PlannedRun
 from gblend.workers.local_worker import worker_environment
 from gblend.workers.placement import (
+    DRIVER_NODE,
     clips_in_memory_text,
     fitting_runs,
     require_gpu_limit,
@@ -93,14 +93,14 @@ def test_runs_leave_memory_for_the_clips_that_they_share(clips_gib, compute, run
 def test_the_processes_of_ray_train_count_for_each_run(compute, memory_gb, runs):
     planned = tuple(PlannedRun(spec=RunSpec(method="equal", seed=seed), directory="") for seed in range(20))
     plan = Plan(data="", config=TrainConfig(name="test"), runs=planned, memory_bytes=500_000_000)
-    node = {"CPU": 12.0, "memory": memory_gb * 1e9, HEAD_NODE: 1.0}
+    node = {"CPU": 12.0, "memory": memory_gb * 1e9, DRIVER_NODE: 1.0}
     assert runs_at_once([node], ComputeConfig(**compute), [plan])[0] == runs
 
 
 def test_a_head_node_without_workers_keeps_no_clips():
     planned = tuple(PlannedRun(spec=RunSpec(method="equal", seed=seed), directory="") for seed in range(20))
     plan = Plan(data="", config=TrainConfig(name="test"), runs=planned, memory_bytes=0, clips_bytes=6 * 10**9)
-    nodes = [{"CPU": 0.0, "memory": 5.6e9, HEAD_NODE: 1.0}, {"CPU": 8.0, "memory": 90e9}]
+    nodes = [{"CPU": 0.0, "memory": 5.6e9, DRIVER_NODE: 1.0}, {"CPU": 8.0, "memory": 90e9}]
     assert runs_at_once(nodes, ComputeConfig(workers=2, memory_gib=32.0), [plan])[0] == 4
 
 
@@ -115,7 +115,7 @@ EIGHT_GPUS = {"workers": 8, "gpus_per_worker": 1.0}
         ([{"CPU": 2.0, "memory": 3e9}], {}, None, 0),  # The second worker would land on this node.
         ([{"CPU": 2.0, "memory": 8e9}], {"parallel_runs": 1}, None, 0),
         ([], EIGHT_GPUS, None, 4),
-        ([{"CPU": 0.0, "memory": 2e9, HEAD_NODE: 1.0}], EIGHT_GPUS, None, 2),
+        ([{"CPU": 0.0, "memory": 2e9, DRIVER_NODE: 1.0}], EIGHT_GPUS, None, 2),
         ([], EIGHT_GPUS, 20.0, 2),
         ([], {"gpus_per_worker": 0.5}, 1.0, 2),
     ],

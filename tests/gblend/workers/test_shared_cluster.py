@@ -8,6 +8,7 @@ from unittest.mock import Mock
 import numpy as np
 import pytest
 import ray
+from ray.runtime_context import RuntimeContext
 
 import gblend as gb
 from gblend.api.settings.gpus import with_gpu_resources
@@ -47,6 +48,7 @@ def hold(monkeypatch):
     monkeypatch.setenv("RAY_ADDRESS", "head:6379")
     monkeypatch.setattr(ray, "nodes", lambda: [{"NodeID": k, "Alive": True, "Resources": v} for k, v in NODES.items()])
     monkeypatch.setattr(ray, "cluster_resources", lambda: {"CPU": 12.0, "GPU": 3.0})
+    monkeypatch.setattr(RuntimeContext, "get_node_id", lambda _: "a")
     monkeypatch.setattr(ray, "available_resources", lambda: free)
 
     def hold(**amounts: float) -> None:
