@@ -43,7 +43,7 @@ def open_source(data: str, config: TrainConfig, feeding: LoaderSettings | None =
         info = replace(info, columns=info.columns | specs_of_all_rows(data, present))
     else:
         info = with_columns_in_use(data, info)
-    modalities = modalities_of(info, config)
+    modalities = modalities_of(replace(info, present=present.present), config)  # Former annotations have no counts.
     long = [name for name in modalities if name in info.columns and is_shortened(info.columns[name])]
     if begun is not None:
         columns = {

@@ -74,7 +74,7 @@ def test_a_clip_that_fails_when_flow_is_added_later_fails_as_in_one_step_unless_
     engines.write_task(task, first)
     (own / GOOD[1]).write_bytes(b"no video")
     if known:
-        with pytest.raises(ShardError, match="put its file back, or make such shards again with --on-change redo"):
+        with pytest.raises(ShardError, match="put its file back, or take the clip out of the manifest"):
             engines.write_task(task, settings)
     else:
         assert engines.write_task(task, settings).ledger["status"].to_pylist() == ["ok", "failed", "ok"]

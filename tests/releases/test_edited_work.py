@@ -31,12 +31,13 @@ def read(run, file):
     return json.loads(Path(run, file).read_text())
 
 
-def test_begun_work_keeps_its_length_and_new_work_gets_that_of_the_manifest(capsys):
+def test_begun_work_keeps_its_length_and_new_work_gets_that_of_the_manifest(lines):
     saved = history_of(Path("stopped"))[:3]
     assert gb.load_run("stopped", unfinished=True).predict(["media/file00.npz"])[0].label == "day"
     for out in ("finished", "stopped"):
         assert main([*TRAIN.split(), out]) == 0
-        assert FORMER in " ".join("".join(capsys.readouterr()).split())
+        assert FORMER in " ".join(lines)
+        lines.clear()
     assert history_of(Path("stopped"))[:3] == saved
     assert read("stopped", "inputs.json") == read("finished", "inputs.json")
     assert read("stopped", "inputs.json")["columns"]["pose"]["shape"] == [20, 3]
@@ -46,7 +47,7 @@ def test_begun_work_keeps_its_length_and_new_work_gets_that_of_the_manifest(caps
     )
 
     assert main([*TRAIN.split(), "new"]) == 0
-    assert FORMER not in " ".join("".join(capsys.readouterr()).split())
+    assert FORMER not in " ".join(lines)
     assert read("new", "inputs.json")["columns"]["pose"]["shape"] == [4, 3]
     assert gb.load_run("new").scores["test"] == 1.0
 

@@ -1,10 +1,8 @@
 """The same operations and faults on S3, Google Cloud Storage and Azure, with their real clients."""
 
 import multiprocessing
-import os
 import pickle
 import random
-import time
 import uuid
 from contextlib import nullcontext
 from pathlib import Path
@@ -202,11 +200,11 @@ def test_a_public_container_is_read_with_the_key_of_another_account(store, cloud
             request()
 
 
-def test_a_local_file_that_is_newer_than_its_shard_in_a_bucket_is_decoded_again(store, tmp_path):
+def test_a_local_file_that_differs_from_its_shard_in_a_bucket_is_decoded_again(store, tmp_path):
     path = write_media(tmp_path / "a.wav", waveform=tone(440, seconds=0.2))
     manifest = gblend.Manifest.from_table([{"path": "a.wav", "label": "a", "split": "train"}], videos=tmp_path)
     for kept in (0, 1, 0):
         made = gblend.preprocess(manifest, out=store.url, modalities=["waveform"], on_change="redo")
         assert made.counts["kept_shards"] == kept
         if kept:
-            os.utime(path, (0, time.time() + 5))
+            write_media(path, waveform=tone(880, seconds=0.2))

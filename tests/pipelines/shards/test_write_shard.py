@@ -184,7 +184,7 @@ def test_a_stored_clip_that_is_gone_is_an_error_or_a_new_shard(videos, rows, tmp
     write_shard("train/00000", rows, config(root, tmp_path, replace(FEATURES, modalities=("rgb",))))
     before = files_of(tmp_path / "train/00000")
     (root / "good1.mp4").unlink()
-    with pytest.raises(LostClipError, match=r"'good1\.mp4' of shard train/00000 .*missing-file.*--on-change redo"):
+    with pytest.raises(LostClipError, match=r"'good1\.mp4' of shard train/00000 .*missing-file.*out of the manifest"):
         write_shard("train/00000", rows, config(root, tmp_path))
     assert files_of(tmp_path / "train/00000") == before
     ledger = write_shard("train/00000", rows, replace(config(root, tmp_path), on_change="redo")).ledger.to_pylist()
