@@ -5,8 +5,9 @@ The tasks are stored as JSON in the schema metadata of the manifest and of every
 """
 
 import json
+from collections import Counter
 from collections.abc import Mapping
-from dataclasses import asdict, dataclass
+from dataclasses import dataclass
 from itertools import accumulate
 from typing import Any, Literal
 
@@ -46,7 +47,7 @@ class Task:
             )
         if not self.classes:
             raise InputError(f"task {self.name!r} has no classes; name at least one")
-        repeated = sorted({name for name in self.classes if self.classes.count(name) > 1})
+        repeated = sorted(name for name, count in Counter(self.classes).items() if count > 1)
         if repeated:
             raise InputError(f"task {self.name!r} names the class {repeated[0]!r} twice; class names are unique")
 
@@ -82,7 +83,9 @@ def class_names(labels: pa.Array, task: Task) -> pa.Array:
 
 def encode_tasks(tasks: tuple[Task, ...]) -> dict[bytes, bytes]:
     """Return schema metadata that holds the tasks."""
-    return {TASKS_KEY: json.dumps([asdict(task) for task in tasks], sort_keys=True).encode()}
+    # `asdict` would copy each class name, for every shard.
+    values = [{"name": task.name, "kind": task.kind, "classes": task.classes} for task in tasks]
+    return {TASKS_KEY: json.dumps(values, sort_keys=True).encode()}
 
 
 def decode_tasks(metadata: Mapping[bytes, bytes] | None, *, what: str) -> tuple[Task, ...]:
