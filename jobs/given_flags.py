@@ -56,4 +56,11 @@ def with_dataset_of_recipe(job: Any, words: Sequence[str]) -> Any:
         return job
     from gblend.api.preprocessing import recipe_arguments  # Not at the top, for a quick `--help`.
 
-    return partial(job, **recipe_arguments(recipe, values_of("--modalities", words), out=value_of("--out", words)))
+    defaults = recipe_arguments(recipe, values_of("--modalities", words), out=value_of("--out", words))
+    rgb, most = defaults["rgb"], value_of("--rgb.max-frames", words)
+    # These settings of a recipe would win over the flag.
+    if value_of("--rgb.short-side-px", words):
+        rgb = replace(rgb, fixed_size_px=None)
+    if rgb.min_frames and most and not (most.isdecimal() and int(most) >= rgb.min_frames):
+        rgb = replace(rgb, min_frames=None)
+    return partial(job, **defaults | {"rgb": rgb})

@@ -274,7 +274,8 @@ def _write_missing(
 def _files_of_outdated_rows(dataset_plan: DatasetPlan) -> set[str]:
     """Return the files whose stored digests hold until the job has published its shards."""
     media = dataset_plan.media
-    return media.uncompared | {uri for rows in media.outdated.values() for uris in rows.files.values() for uri in uris}
+    outdated = {uri for rows in media.outdated.values() for uris in rows.files.values() for uri in uris}
+    return media.uncompared | media.replaced | outdated
 
 
 def _resolve_features(dataset_plan: DatasetPlan) -> FeatureSpec:

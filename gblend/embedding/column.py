@@ -6,7 +6,7 @@ without the values. The user's file is read and checked before the first shard c
 
 import logging
 from collections.abc import Callable, Iterator
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from typing import Literal
 
 import numpy as np
@@ -119,6 +119,8 @@ def add_column(config: ColumnConfig, *, say: Callable[[str], object] | None = No
             f"{config.data} has a column {name!r} with other values ({example}); choose another --name, or replace it "
             "with --on-change redo"
         ) from None
+    if old is not None and (old.sha256, old.shape) == (tensors.spec.sha256, tensors.spec.shape):
+        tensors = replace(tensors, spec=old)  # Its statistics may be those of former splits. Runs compute their own.
     ends = np.cumsum([len(clips) for clips in shard_clips.values()]).tolist()
     rows_of = {shard: slice(end - len(shard_clips[shard]), end) for shard, end in zip(shard_clips, ends, strict=True)}
     counts = {shard: int(tensors.has[rows].sum()) for shard, rows in rows_of.items()}

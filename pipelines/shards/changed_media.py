@@ -15,10 +15,11 @@ from jaxtyping import Bool
 from gblend.pipelines.manifest import CheckedManifest
 from gblend.pipelines.media.copies import MAX_ENTRIES
 from gblend.pipelines.media.digests import Digest, covers_file
+from gblend.pipelines.media.root import MediaRoot
 from gblend.pipelines.settings import PreprocessConfig
 from gblend.pipelines.shards.finished_shards import THREADS, FinishedShard, changed_files, is_stored, is_whole
 from gblend.pipelines.shards.media_digests import ComparedDigests, compare_digests
-from gblend.pipelines.shards.tensors import compare_features
+from gblend.pipelines.shards.tensors import compare_features, corrected_features
 from gblend.schemas.layout import CLIPS_FILE
 from gblend.schemas.tables import AUDIO_URI, pc
 from gblend.storage.dataset_files import read_shard_table
@@ -56,6 +57,14 @@ class ComparedMedia:
     """Files of features that could not be read now."""
     cold: set[str] = field(default_factory=set)
     """Files in a storage class for archives."""
+    corrected: set[str] = field(default_factory=set)
+    """Features of failed clips that can be read now, and whose digest does not tell that."""
+
+    def has_same_contents(self, uri: str, *, root: MediaRoot) -> bool:
+        """Whether all bytes of a file are known to be those that the dataset was made from."""
+        if uri not in self.equal:
+            return False
+        return self.digests[uri].is_of_whole_file or (root.is_local and covers_file(Store(root.url).path(uri)))
 
 
 def files_of(rows: pa.Table) -> list[str]:
@@ -72,6 +81,7 @@ def compare_media(
     listed = media.listed_files(uris)  # A store is listed once, for digests, checksums and storage classes.
     digests = media.digests(uris) if media.is_local else {uri: file.digest for uri, file in listed.items()}
     compared, uncompared = compare_digests(store, digests), set[str]()
+    corrected = set[str]()
     if config.features.modalities:
         if finished and compared.moved:
             logger.warning(
@@ -83,6 +93,7 @@ def compare_media(
     else:
         unknown = {uri for uri in uris if uri not in compared.equal or not digests[uri].store}
         compare = _feature_comparison(store, config, unknown=unknown, known=set(uris) - unknown, unread=uncompared)
+        corrected.update(uri for shard in finished.values() for uri in corrected_features(shard, unknown, config))
     with ThreadPoolExecutor(1 if media.is_table else THREADS) as pool:
         outdated = dict(zip(finished, pool.map(compare, finished.values()), strict=True))
     has_checksums = bool(config.features.modalities) or media.lists_checksums
@@ -94,6 +105,7 @@ def compare_media(
         equal=compared.equal,
         replaced=compared.replaced,
         uncompared=uncompared,
+        corrected=corrected,
         cold={uri for uri, file in listed.items() if file.is_cold},
     )
 

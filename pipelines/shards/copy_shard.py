@@ -176,7 +176,8 @@ def _write_copy(
         dropped = [
             modality for modality in added_modalities(old.done) if not getattr(tables[modality], "is_unchanged", False)
         ]
-        shard.mark_as_copy({"key": copy.key, "place": place_of(old.name, old.done), "dropped": dropped})
+        place = place_of(old.name, old.done)
+        shard.mark_as_copy({"key": copy.key, "replaces": old.done.manifest, "place": place, "dropped": dropped})
         shard.versions = made.done.versions
 
 

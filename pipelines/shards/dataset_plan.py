@@ -17,6 +17,7 @@ of a stopped job may have finished it in the meantime.
 from collections.abc import Collection, Mapping, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from dataclasses import dataclass, field, replace
+from functools import partial
 
 import numpy as np
 import pyarrow as pa
@@ -134,10 +135,13 @@ def plan_dataset(manifest: CheckedManifest, config: PreprocessConfig, *, has_med
     media = compare_media(store, manifest, config, stored) if has_media else ComparedMedia()
     finished = {name: shard for name, shard in stored.items() if name not in conflicts or added_modalities(shard.done)}
 
+    to_read_again = media.replaced | media.corrected
+    is_unchanged = partial(media.has_same_contents, root=config.media)
+
     def to_retry(shard: FinishedShard) -> Bool[np.ndarray, " rows"]:
         if not has_media or shard.name in conflicts:
             return np.zeros(shard.ledger.num_rows, dtype=bool)
-        return clips_to_retry(store, shard, config, replaced=media.replaced)
+        return clips_to_retry(store, shard, config, replaced=to_read_again, is_unchanged=is_unchanged)
 
     with ThreadPoolExecutor(THREADS) as pool:  # Some of their files are read for that.
         retries = dict(zip(finished, pool.map(to_retry, finished.values()), strict=True))
@@ -219,8 +223,8 @@ def _find_shards(store: Store, named: Collection[str]) -> tuple[list[str], dict[
     documents = {name: done for name, done in found.items() if done is not None}
     copies = {name for name, done in documents.items() if COPY_KEY in done.specs and name not in named}
     # Copies from another dataset, or whose source is gone, are shards like any other.
-    places = {(name.partition("/")[0], place_of(name, documents[name])) for name in named if name in documents}
-    unpublished = {name for name in copies if (name.partition("/")[0], place_of(name, documents[name])) in places}
+    sources = {documents[name].manifest for name in named if name in documents}
+    unpublished = {name for name in copies if documents[name].specs[COPY_KEY]["replaces"] in sources}
     order = sorted(
         documents.keys() - unpublished,
         key=lambda name: (

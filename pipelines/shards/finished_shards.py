@@ -6,7 +6,7 @@ that could not be decoded counts as held too, so that it is not tried in vain ag
 
 import os
 import stat
-from collections.abc import Collection, Iterable, Mapping, Sequence
+from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import suppress
 from dataclasses import asdict, dataclass, replace
@@ -238,7 +238,12 @@ def _has_note(ledger: pa.Table, kind: ClipNoteKind) -> Bool[np.ndarray, " rows"]
 
 
 def clips_to_retry(
-    store: Store, shard: FinishedShard, config: PreprocessConfig, *, replaced: Collection[str] = ()
+    store: Store,
+    shard: FinishedShard,
+    config: PreprocessConfig,
+    *,
+    replaced: Collection[str] = (),
+    is_unchanged: Callable[[str], bool] = lambda _: False,
 ) -> Bool[np.ndarray, " rows"]:
     """Return the mask of a finished shard's failed clips that may succeed now, and of its clips that lack a modality.
 
@@ -246,7 +251,7 @@ def clips_to_retry(
     file was missing and exists now, or if the file has changed since. A clip whose file breaks off is stored, but
     counts as failed here. Made again, it loses the user's own modalities. So if its shard has custom modalities, a new
     ctime is not enough unless ``config.on_change`` is "redo": copying a file or changing its permissions changes the
-    ctime too.
+    ctime too. No time counts for it if its contents are known to be the same, or if the job erases clips.
 
     A clip that took too long is tried again only with other limits or another file. Otherwise every run would spend the
     whole time limit on it again.
@@ -273,6 +278,8 @@ def clips_to_retry(
         elif row["reason"] == "missing-file" and not media.is_table:
             with suppress(OSError if media.is_local else ObjectError):  # An outage must not leave it missing.
                 retry[index] = media.entry(row["uri"]).exists()
+        elif row["reason"] is None and (config.erase_removed or is_unchanged(row["uri"])):
+            retry[index] = row["uri"] in replaced
         else:
             retry[index] = has_changed or row["uri"] in replaced
     return retry | _lacks_modality(store, shard)

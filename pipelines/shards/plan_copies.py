@@ -55,6 +55,8 @@ def _plan_copy(
     changed = media.outdated.get(shard.name, OutdatedRows(files={}))
     is_outdated = np.zeros(len(is_used), dtype=bool)
     is_outdated[list(changed.files)] = config.on_change == "redo"
+    if is_outdated.any() and not config.features.modalities:  # A tensor of another shape may have the right one now.
+        is_outdated |= is_used & ~is_stored(shard.ledger)
     decodes_all = config.on_change == "redo" and _needs_decoding(
         shard, config.features, is_outdated=bool(is_outdated.any())
     )

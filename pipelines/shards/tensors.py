@@ -3,6 +3,7 @@
 They come from files of tensors or a table, of which a whole dataset is made, or are added to a finished dataset.
 """
 
+from collections.abc import Collection
 from dataclasses import replace
 from typing import Any
 
@@ -13,7 +14,7 @@ from jaxtyping import Int
 from gblend.pipelines.decoding.clip_types import ClipFailure, EncodedClip
 from gblend.pipelines.decoding.errors import BadSpanError, UnreadableError
 from gblend.pipelines.settings import PreprocessConfig
-from gblend.pipelines.shards.finished_shards import FinishedShard
+from gblend.pipelines.shards.finished_shards import FinishedShard, is_stored
 from gblend.pipelines.shards.shard_writer import write_modalities, write_new_shard
 from gblend.pipelines.tensor_files import TensorColumn, TensorFiles
 from gblend.schemas.clip_notes import ClipNote
@@ -124,6 +125,19 @@ def compare_features(
             clip, name = found[0]
             return f"{name} of clip {uris[part][clip]!r} has other values in {config.videos}", missing
     return "", missing
+
+
+def corrected_features(shard: FinishedShard, uris: Collection[str], config: PreprocessConfig) -> set[str]:
+    """Return those of some files or ids whose clips have failed in a shard, and would be stored now."""
+    failed = shard.ledger.filter(pc.not_equal(shard.ledger["reason"], BadSpanError.reason))["uri"].to_pylist()
+    if not (failed := [uri for uri in failed if uri in uris]):
+        return set()
+    # With the stored clips, because most clips decide which shape is the right one.
+    stored = shard.ledger["uri"].filter(pa.array(is_stored(shard.ledger))).to_pylist()
+    errors = _open_source(config).check([*stored, *failed]).errors
+    if any(isinstance(errors.get(at), UnreadableError) for at in range(len(stored))):
+        return set()
+    return {uri for at, uri in enumerate(failed, len(stored)) if at not in errors}
 
 
 def _first_change(column: TensorColumn, cells: Any) -> int | None:

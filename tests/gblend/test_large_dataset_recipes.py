@@ -102,6 +102,16 @@ def test_other_tasks_need_weights_of_the_user(data, tmp_path, capsys):
         assert "--blend.fixed-weights" in capsys.readouterr().err
 
 
+@pytest.mark.parametrize(("modality", "unused"), [("rgb", "audio"), ("logmel", "visual")])
+def test_one_modality_needs_no_weights_of_the_other(modality, unused, data, tmp_path, monkeypatch):
+    local = {f"model.{kind}_weights": None for kind in ("visual", "audio")} | {f"model.{unused}_weights": "absent.pth"}
+    recipe = gb.recipes.epic_csn152().with_settings(local)
+    monkeypatch.setitem(RECIPES, "epic-csn152", lambda: recipe)
+    flags = NARROW.partition(" --model.visual-weights")[0].replace("--epochs 2", "--epochs 1")
+    assert main(shlex.split(f"train epic-csn152 --data {data} --out {tmp_path} {flags} --modalities {modality}")) == 0
+    assert getattr(gb.load_run(tmp_path).config.model, f"{unused}_weights") is None
+
+
 @pytest.mark.parametrize("name", NAMES)
 def test_a_users_name_does_not_stand_for_the_recipe(name, data, tmp_path):
     own = gb.recipes.paper_r3d50().with_settings({"name": name, "input.crop_px": 14, "input.scale_px": 16})

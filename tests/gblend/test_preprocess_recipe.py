@@ -54,6 +54,11 @@ def features_of(data):
         ("kinetics-r3d50 --rgb.codec jpeg --rgb.short-side-px 128", "--modalities rgb logmel"),  # Flags at defaults.
         ("audioset-r3d50 --modalities logmel", "--modalities logmel"),
         ("pretrained", PRETRAINED),
+        ("pretrained --rgb.short-side-px 320", PRETRAINED.replace("fixed-size-px 224 224", "short-side-px 320")),
+        (
+            "pretrained --rgb.max-frames 8",
+            PRETRAINED.replace("--rgb.min-frames 16 --rgb.max-frames 32", "--rgb.max-frames 8"),
+        ),
         ("small-cpu", ""),
         (f"{__name__}:large", "--rgb.short-side-px 200"),
     ],

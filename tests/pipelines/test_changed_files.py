@@ -3,6 +3,7 @@
 import json
 import os
 import shutil
+import sys
 from dataclasses import replace
 
 import numpy as np
@@ -167,3 +168,69 @@ def test_shards_of_a_second_dataset_are_read_where_they_lie(tmp_path):
     pq.write_table(annotations.set_column(at, "ledger.shard", pa.array(shards)), table)
     with pytest.raises(gb.InputError, match="one row of a shard for several clips; rerun `gblend preprocess`"):
         read_clips(clips.data.rename(tmp_path / "former"))
+
+
+def test_a_stopped_job_does_not_forget_that_the_file_of_a_failed_clip_was_corrected(tmp_path, monkeypatch):
+    clips = Collection(tmp_path)
+    older = shutil.copytree(clips.media, tmp_path / "older")
+    for clip in ("clip01", "clip11"):
+        clips.file(clip).write_bytes(b"the upload broke off")
+    clips.store()
+    clips.media = older
+    with monkeypatch.context() as patch:
+        patch.setattr("gblend.pipelines.dataset.Tally.has_too_many_failures", lambda *_: sys.exit())
+        with pytest.raises(SystemExit):
+            clips.store()
+    assert clips.store().counts["failed"] == 0
+
+
+def test_a_renamed_shard_that_erasing_has_made_keeps_its_clips(tmp_path):
+    clips = Collection(tmp_path)
+    clips.store()
+    clips.remove("clip11")
+    before = read_clips(clips.store(erase_removed=True))
+    (clips.data / "test/00001").rename(clips.data / "val/00001")
+    manifest = clips.manifest()
+    clips.file("clip10").unlink()
+    assert read_clips(clips.store(manifest=manifest)) == before
+
+
+def test_features_of_another_shape_are_taken_once_all_others_have_it(tmp_path):
+    clips = Collection(tmp_path, has_videos=False)
+    np.savez(clips.file("clip01"), pose=np.ones((4, 5), np.float32))
+    for _ in range(2):
+        counts = clips.store().counts
+        assert counts["failed"] == 1
+    assert counts["kept_shards"] == counts["shards"]
+    for clip in clips.rows.keys() - {"clip01"}:
+        np.savez(clips.file(clip), pose=np.zeros((4, 5), np.float32))
+    assert read_clips(clips.store(on_change="redo")) == read_clips(clips.store(tmp_path / "fresh"))
+
+
+def test_a_failed_row_is_read_from_a_corrected_table_that_is_older(tmp_path):
+    rows = [{"id": f"c{at}", "label": "ab"[at % 2], "split": "train"} for at in range(8)]
+    for name, value in (("wrong", np.inf), ("right", 3.0)):
+        columns = {"id": [row["id"] for row in rows], "x": [[value if at == 3 else at, 1.0] for at in range(8)]}
+        pq.write_table(pa.table(columns), tmp_path / f"{name}.parquet")
+    for name, failed in (("wrong", 1), ("right", 0)):
+        manifest = gb.Manifest.from_table(rows, videos=tmp_path / f"{name}.parquet")
+        assert gb.preprocess(manifest, out=tmp_path / "data", max_error_rate=0.3).counts["failed"] == failed
+
+
+@pytest.mark.parametrize("options", [{"on_change": "redo"}, {"erase_removed": True}], ids=str)
+def test_a_copy_of_a_file_that_breaks_off_keeps_its_column(options, tmp_path):
+    clips = Collection(tmp_path)
+    clips.write("clip02", length_s=3.0)
+    os.truncate(clips.file("clip02"), clips.file("clip02").stat().st_size * 2 // 3)
+    before = read_clips(clips.add_column(clips.store()))
+    clips.media = shutil.copytree(clips.media, tmp_path / "copy", copy_function=shutil.copyfile)
+    os.utime(clips.file("clip02"), (2e9, 2e9))
+    assert read_clips(clips.store(**options)) == before
+
+
+def test_the_same_column_rewrites_no_shard_after_a_clip_has_changed_its_split(tmp_path):
+    clips = Collection(tmp_path, has_videos=False)
+    clips.add_column(clips.store())
+    clips.rows["clip01"]["split"] = "test"
+    counts = clips.add_column(clips.store()).counts
+    assert counts["kept_shards"] == counts["shards"]

@@ -97,7 +97,7 @@ def test_no_file_has_anything_of_an_erased_clip(one_process, tmp_path, capsys):
         data.embed(letter_counts, name="letters", text="speech"),
     ):
         assert again.counts["kept_shards"] == again.counts["shards"]
-    assert run.evaluate(views=1, compute=HERE).score == run.scores["test"] == 1.0
+    assert run.evaluate(views=1, compute=HERE).scores["accuracy"] == run.scores["test"] == 1.0
 
 
 def test_the_wrong_manifest_erases_nothing(one_process, tmp_path):

@@ -66,6 +66,7 @@ from gblend.recipes import (
     ChangedRecipe,
     Recipe,
     built_in_defaults,
+    epic_csn152,
     features,
     for_dataset,
     has_fixed_weights_for,
@@ -79,6 +80,7 @@ from gblend.recipes import (
 from gblend.runs.source_run import APPLIES_TO
 from gblend.schedule import last_estimate, late_changes
 from gblend.schemas import DatasetInfo
+from gblend.schemas.features import MODALITIES
 from gblend.search.trial_config import TrialConfig, read_schedule, schedule_notes
 from gblend.storage.dataset_files import read_dataset_info
 from gblend.storage.files import is_local
@@ -141,6 +143,7 @@ def resolve_settings(
     traced = traced.reopen(name for name in of_run if traced.origin(name) is Origin.RECIPE)
     if stored and traced.origin("init") is not Origin.USER:
         traced = with_stored_network(traced)
+    traced = _without_unused_weights(traced)
     weights = traced.config.model.visual_weights
     trained = trained_with(weights) if weights and not begun else None  # Finished work does not need the file.
     traced = with_network_of_weights(traced, begun, trained)
@@ -218,6 +221,17 @@ def _chosen_settings(
     }
     traced = TracedConfig(config=start, origins=origins).set(layers)
     return traced, built_in_defaults(recipe) if is_all_read else recipe.with_settings(scheduled)
+
+
+def _without_unused_weights(traced: TracedConfig) -> TracedConfig:
+    """Drop the initial weights of a built-in recipe that no encoder of the run would start from."""
+    config = traced.config
+    if config.base_recipe != epic_csn152().base_recipe or not config.modalities:
+        return traced
+    trunks = [name for name in MODALITIES if name in config.modalities and not getattr(config.model.encoders, name)]
+    readers = {"model.visual_weights": {"rgb", "flow"}, "model.audio_weights": {"logmel"}}
+    unused = [name for name, modalities in readers.items() if config.init or modalities.isdisjoint(trunks)]
+    return traced.fill(dict.fromkeys(unused), Origin.RECIPE)
 
 
 def _warn_of_fewer_passes(traced: TracedConfig) -> None:
