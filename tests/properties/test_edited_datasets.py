@@ -134,6 +134,7 @@ class History:
         self.update(on_change="redo")
 
     def edit_erase(self):
+        self.edit_withdraw()
         self.update(erase_removed=True)
         stored = b"".join(decoded_files(files_in(self.clips.data)).values())
         numbers = (number for number in range(self.clips.written) if f"clip{number:02}" not in self.clips.rows)
