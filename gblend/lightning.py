@@ -6,6 +6,7 @@ This is the only module that imports Lightning, and no other module of gblend im
 
 import math
 from collections.abc import Callable, Iterator, Mapping
+from contextlib import suppress
 from functools import cache, partial
 from typing import Any
 
@@ -60,6 +61,9 @@ class OnlineBlendCallback(Callback):
         self.network = network
         self._given_epochs: int | None = None
         self._awaits_batch = False
+        self._provisional: object = None
+        """The weights that the module has got for the steps before the first epoch."""
+        self._replaced: object = None
 
     def setup(self, trainer: Trainer, pl_module: LightningModule, stage: str) -> None:
         """Refuse a sharded model, and give the module weights for the steps before the first epoch."""
@@ -72,12 +76,24 @@ class OnlineBlendCallback(Callback):
         self._given_epochs = trainer.max_epochs  # Other callbacks may add epochs after this hook.
         own = getattr(pl_module, "loss_weights", None)
         if own is None or own == {}:
-            _set_weights(pl_module, _DeferredWeights(lambda: self._weights_before_training(trainer), replaces=own))
+            self._replaced = own
+            self._provisional = _DeferredWeights(partial(self._find_provisional, trainer, pl_module))
+            _set_weights(pl_module, self._provisional)
+
+    def on_fit_start(self, trainer: Trainer, pl_module: LightningModule) -> None:
+        """Make the weights a plain dict, now that the model is on its device."""
+        _resolve_weights(pl_module)
+
+    def on_validation_start(self, trainer: Trainer, pl_module: LightningModule) -> None:
+        """Make the weights a plain dict, also outside a fit."""
+        _resolve_weights(pl_module)
+
+    on_test_start = on_predict_start = on_validation_start
 
     def teardown(self, trainer: Trainer, pl_module: LightningModule, stage: str) -> None:
         """Leave nothing in the module that refers to the trainer."""
-        if isinstance(weights := getattr(pl_module, "loss_weights", None), _DeferredWeights):
-            _set_weights(pl_module, weights.replaces)
+        self._replace_provisional(pl_module, self._replaced)
+        self._provisional = None
 
     def on_load_checkpoint(self, trainer: Trainer, pl_module: LightningModule, checkpoint: dict[str, Any]) -> None:
         """Set the last weights of the checkpoint. `load_state_dict` does not get the module."""
@@ -151,6 +167,17 @@ class OnlineBlendCallback(Callback):
         with protect_loaders(CombinedLoader(trainer.train_dataloader).flattened):
             return self.blend._weights_at(epoch, self.network, self._measurer(trainer))
 
+    def _replace_provisional(self, module: LightningModule, weights: object) -> None:
+        """Leave weights alone that an estimate, a checkpoint or the user has set meanwhile."""
+        if self._provisional is not None and getattr(module, "loss_weights", None) is self._provisional:
+            self._provisional = weights
+            _set_weights(module, weights)
+
+    def _find_provisional(self, trainer: Trainer, module: LightningModule) -> dict[str, float]:
+        weights = self._weights_before_training(trainer)
+        self._replace_provisional(module, weights)
+        return weights
+
     def _weights_before_training(self, trainer: Trainer) -> dict[str, float]:
         """Return the last estimate, or equal weights. A step asks for them, so one of the loaders may be open."""
         if self.blend.estimates:
@@ -169,11 +196,13 @@ class OnlineBlendCallback(Callback):
 
 
 class _DeferredWeights(Mapping[str, float]):
-    """Weights that are found at their first use. Only the model can tell its heads, once it is on its device."""
+    """Weights that are found at their first use. Only the model can tell its heads, once it is on its device.
 
-    def __init__(self, find: Callable[[], dict[str, float]], *, replaces: object) -> None:
+    ``lr_find`` runs its steps before the callback gets any hook but ``setup``.
+    """
+
+    def __init__(self, find: Callable[[], dict[str, float]]) -> None:
         self._find: Any = torch.compiler.disable(cache(find))  # The step that asks may be compiled.
-        self.replaces = replaces
 
     def __getitem__(self, head: str) -> float:
         return self._find()[head]
@@ -192,6 +221,16 @@ class _DeferredWeights(Mapping[str, float]):
 
     def copy(self) -> dict[str, float]:
         return dict(self)
+
+
+def _resolve_weights(module: LightningModule) -> None:
+    """Find deferred weights now, unless the model or its batches are not ready, as a later hook may prepare them.
+
+    An error is only put off: it comes again when a step asks for the weights, and in the first estimate.
+    """
+    if isinstance(weights := getattr(module, "loss_weights", None), _DeferredWeights):
+        with suppress(AttributeError, LookupError, OSError, RuntimeError, TypeError, ValueError):
+            weights.copy()
 
 
 def _set_weights(module: LightningModule, weights: Any) -> None:

@@ -99,6 +99,16 @@ def gb_estimate(
     ([0.3, 5.8], ())
     """
     require_supported(blend)
+    probes = paired_probes(start, end)
+    record = estimate(probes, blend, epoch=epoch, probe_epochs=probe_epochs, previous=previous, terms=LIBRARY_TERMS)
+    if blend.fused_floor > 0 and record.heads[-1] != FUSED:
+        warning = f"no head is called {FUSED!r}, so blend.fused_floor holds for the last one, {record.heads[-1]!r}"
+        record = replace(record, warnings=(*record.warnings, warning))
+    return record
+
+
+def paired_probes(start: SampleLosses, end: SampleLosses) -> dict[str, ProbeLosses]:
+    """Return the losses of each head's probe. Raise `InputError` unless both times have the same heads and samples."""
     heads = tuple(sorted(start.valid, key=lambda head: head == FUSED))  # Rules for the fused head expect it last.
     for time, losses in (("start", start), ("end", end)):
         for part in ("train", "valid"):
@@ -108,7 +118,7 @@ def gb_estimate(
                     f"{', '.join(heads) or 'none'}; give the losses of every head before and after, on both parts"
                 )
     train, valid = (_pair_losses(start, end, part) for part in ("train", "valid"))
-    probes = {
+    return {
         head: ProbeLosses(
             start_train=train[head][0],
             start_heldout=valid[head][0],
@@ -117,11 +127,6 @@ def gb_estimate(
         )
         for head in heads
     }
-    record = estimate(probes, blend, epoch=epoch, probe_epochs=probe_epochs, previous=previous, terms=LIBRARY_TERMS)
-    if blend.fused_floor > 0 and heads[-1] != FUSED:
-        warning = f"no head is called {FUSED!r}, so blend.fused_floor holds for the last one, {heads[-1]!r}"
-        record = replace(record, warnings=(*record.warnings, warning))
-    return record
 
 
 def require_supported(blend: BlendConfig) -> None:

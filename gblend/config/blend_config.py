@@ -19,6 +19,13 @@ PAPER: dict[str, Any] = {"probe_end": "last", "overfitting_floor": "none", "shri
 """The same settings with the values of the paper."""
 
 
+class Unnamed(float):
+    """The default of a setting for which `gblend.OnlineBlend` has another one.
+
+    Anywhere else it is a plain number. Naming the setting replaces it by a ``float``, even by one of the same value.
+    """
+
+
 @dataclass(frozen=True, kw_only=True, slots=True)
 class BlendConfig:
     """Holdout clips and estimation of loss weights. The defaults are those of the paper."""
@@ -62,8 +69,9 @@ class BlendConfig:
     """Share of the previous estimate in the weights of ``online`` and ``tracked``. The paper has 0."""
     weight_cap: float = field(default=1.0, metadata=roles(Role.CHANGEABLE))
     """Largest weight of a head, at least 1 / (k + 1). The other heads share the excess equally. The paper has 1."""
-    fused_floor: float = 0.0
-    """Smallest weight of the fused head, useful if it is the head that predicts. The paper has 0."""
+    fused_floor: float = Unnamed(0.0)
+    """Smallest weight of the fused head, useful if it is the head that predicts. The paper has 0.
+    ``OnlineBlend`` takes 0.1 unless a value is given."""
     scale: Literal["one", "heads"] = field(default="one", metadata=roles(Role.CHANGEABLE))
     """Sum of the loss weights of a task: 1 (``one``) or the number of its heads (``heads``).
     The sum acts as a step size. With SGD and equal weights, ``heads`` trains each modality as fast as on its own.

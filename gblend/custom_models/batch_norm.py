@@ -8,7 +8,8 @@ them than they will get in the end, so the passes over the batches go on until t
 """
 
 import math
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Callable, Iterable, Mapping, Sequence
+from fractions import Fraction
 from typing import Any, cast
 
 import torch
@@ -18,7 +19,8 @@ from torch.nn.modules.batchnorm import _NormBase
 from torch.nn.parallel import DistributedDataParallel
 from torch.overrides import TorchFunctionMode
 
-from gblend.custom_models.ranks import gather
+from gblend.custom_models.ranks import gather, share_without_padding
+from gblend.data.randomness import preserve_random_state
 
 SETTLED = 0.05
 """Relative change of every layer's variance in a pass, up to which no further pass follows."""
@@ -33,19 +35,27 @@ def initial_norms(network: nn.Module) -> dict[str, _NormBase]:
         name: layer
         for name, layer in network.named_modules()
         if isinstance(layer, _NormBase) and layer.running_mean is not None and layer.running_var is not None
-        if not layer.running_mean.any() and (layer.running_var == 1).all()
+        if not layer.running_mean.is_meta and not layer.running_mean.any() and (layer.running_var == 1).all()
     }
 
 
 def set_statistics(
-    norms: Mapping[str, _NormBase], run_batches: Callable[[], object], ddp: DistributedDataParallel | None
+    norms: Mapping[str, _NormBase],
+    batches: Iterable[Any],
+    *,
+    run: Callable[[Any], object],
+    ddp: DistributedDataParallel | None,
 ) -> set[str]:
-    """Give layers the statistics of their inputs in ``run_batches``, on all ranks. Return those that had inputs."""
+    """Give layers the statistics of their inputs as they ``run`` batches, on all ranks. Return those with inputs."""
+    shares = share_without_padding(batches)
     accumulating = _Accumulating(norms)
     variances: dict[str, float] = {}
     for _ in range(MAX_PASSES):
-        with accumulating:
-            run_batches()
+        with preserve_random_state():
+            for index, batch in enumerate(batches):
+                accumulating.share = shares.get(index, Fraction(1))
+                with accumulating:
+                    run(batch)
         of_ranks = [accumulating.sums] if ddp is None else gather(ddp, accumulating.sums)
         before = dict(variances)
         for name in {name for sums in of_ranks for name in sums}:
@@ -68,6 +78,8 @@ class _Accumulating(TorchFunctionMode):
         self.names = {id(layer.running_mean): name for name, layer in norms.items()}
         self.sums: dict[str, Tensor] = {}
         """Count, sum and sum of squares by layer, float64 (3, channels), on the CPU."""
+        self.share = Fraction(1)
+        """The leading part of the present batch that counts. The model gets all of it, as it may gather from ranks."""
 
     def __torch_function__(
         self, func: Any, types: Any, args: Sequence[Any] = (), kwargs: Mapping[str, Any] | None = None
@@ -77,14 +89,20 @@ class _Accumulating(TorchFunctionMode):
             func, kwargs = F.batch_norm, {"eps": kwargs["eps"]}
         if func is F.batch_norm and (name := self.names.get(id(args[1]))) is not None and args[0].numel():
             inputs, initial = args[:2]
-            precise = inputs.to(torch.promote_types(inputs.dtype, torch.float32))
-            moments = torch.var_mean(precise, dim=[0, *range(2, inputs.ndim)], correction=0)
-            variance, mean = torch.stack(moments).cpu().double()
-            sums = inputs.numel() / len(mean) * torch.stack([torch.ones_like(mean), mean, variance + mean**2])
-            if sums.isfinite().all():  # Otherwise one bad sample would spoil all losses, and could not be named.
+            counted = inputs[: math.ceil(self.share * len(inputs))]
+            # A sample that is not finite would spoil all losses, and could not be named.
+            if len(counted) and (sums := _sums_of(counted)).isfinite().all():
                 self.sums[name] = self.sums.get(name, 0) + sums
+            if name in self.sums:
                 args = (inputs, *(values.to(initial) for values in _mean_and_variance(self.sums[name])), *args[3:])
         return func(*args, **(kwargs or {}))
+
+
+def _sums_of(inputs: Tensor) -> Tensor:
+    precise = inputs.to(torch.promote_types(inputs.dtype, torch.float32))
+    moments = torch.var_mean(precise, dim=[0, *range(2, inputs.ndim)], correction=0)
+    variance, mean = torch.stack(moments).cpu().double()
+    return inputs.numel() / len(mean) * torch.stack([torch.ones_like(mean), mean, variance + mean**2])
 
 
 def _mean_and_variance(sums: Tensor) -> tuple[Tensor, Tensor]:

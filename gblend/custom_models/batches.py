@@ -1,10 +1,13 @@
-"""The default way from a user's batch to logits and labels."""
+"""A user's batches: how to read only the first one, and the default way from a batch to logits and labels."""
 
-from collections.abc import Callable, Iterable, Mapping
+from collections import deque
+from collections.abc import Callable, Iterable, Iterator, Mapping
+from contextlib import contextmanager
 from typing import Any
 
 import torch
 from torch import Tensor, nn
+from torch.utils.data import BatchSampler, DataLoader, DistributedSampler, SequentialSampler
 
 from gblend.config.signatures import signature_of
 from gblend.custom_models.copies import unwrap
@@ -22,6 +25,24 @@ Convert = Callable[[Any], Any]
 """Function that gives the inputs of a batch the precision of the model."""
 
 
+@contextmanager
+def first_batch(batches: Iterable[Any]) -> Iterator[Any]:
+    """Give the first batch, or None, and then finish the pass. Iterators such as DALI's rewind only at its end."""
+    rest = iter(batches)
+    batch = next(rest, None)
+    try:
+        yield batch
+    finally:
+        if batch is not None and not _starts_anew(batches):
+            deque(rest, maxlen=0)
+
+
+def _starts_anew(batches: Iterable[Any]) -> bool:
+    """Whether every pass is known to begin with the first batch."""
+    batching = batches.batch_sampler if type(batches) is DataLoader else None
+    return type(batching) is BatchSampler and type(batching.sampler) in (SequentialSampler, DistributedSampler)
+
+
 def forward_batch(network: nn.Module, batch: Any, *, convert: Convert = lambda inputs: inputs) -> LogitsAndLabels:
     """Call ``network(*inputs)`` for a batch ``(*inputs, labels)``, which is first moved to the device of the model.
 
@@ -35,7 +56,8 @@ def forward_batch(network: nn.Module, batch: Any, *, convert: Convert = lambda i
     >>> logits["image"].shape, labels.tolist()
     (torch.Size([4, 2]), [0, 1, 0, 1])
     """
-    device = next((parameter.device for parameter in network.parameters()), torch.device("cpu"))
+    devices = (parameter.device for parameter in network.parameters() if not parameter.is_meta)  # Meta: offloaded.
+    device = next(devices, torch.device("cpu"))
     if isinstance(batch, Mapping):
         return _forward_dict(network, _to_device(device, batch), convert)
     *inputs, labels = _to_device(device, batch)

@@ -31,6 +31,8 @@ class MeasuredHead:
     """Loss of each sample, float64 (samples). Samples without a label are masked."""
     labels: np.ndarray
     """All labels in one row. They show whether the samples are the same as in an earlier measurement."""
+    guessing: np.ndarray
+    """Like ``losses``, for logits of zero. NaN with a user's loss, for which guessing is unknown."""
 
 
 def measure_samples(
@@ -49,6 +51,7 @@ def measure_samples(
         head: MeasuredHead(
             losses=np.ma.concatenate([part.losses for part in parts]),
             labels=np.concatenate([part.labels for part in parts]),
+            guessing=np.ma.concatenate([part.guessing for part in parts]),
         )
         for head, parts in parts_by_head.items()
     }
@@ -94,11 +97,16 @@ def _measure_batch(head: str, logits: Tensor, labels: Tensor, loss: SampleLoss) 
         labels = labels if labels.is_floating_point() else labels.long()
     else:
         has_label = ~rows.isnan().any(dim=1) if labels.is_floating_point() else (rows >= 0).any(dim=1)
-    losses = torch.zeros(len(labels), dtype=torch.float64)  # On the CPU: Apple's MPS has no float64.
-    if has_label.any():
-        losses[has_label.cpu()] = _losses_of(logits[has_label], labels[has_label], loss).cpu().double()
+
+    def losses_for(outputs: Tensor) -> np.ndarray:
+        losses = torch.zeros(len(labels), dtype=torch.float64)  # On the CPU: Apple's MPS has no float64.
+        if has_label.any():
+            losses[has_label.cpu()] = _losses_of(outputs[has_label], labels[has_label], loss).cpu().double()
+        return np.ma.masked_array(losses.numpy(), mask=~has_label.cpu().numpy())
+
     return MeasuredHead(
-        losses=np.ma.masked_array(losses.numpy(), mask=~has_label.cpu().numpy()),
+        losses=losses_for(logits),
+        guessing=losses_for(torch.zeros_like(logits)) if loss is clip_losses else np.full(len(labels), np.nan),
         labels=rows.flatten().cpu().to(torch.promote_types(rows.dtype, torch.float32)).numpy(),  # NumPy has no bf16.
     )
 

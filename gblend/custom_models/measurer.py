@@ -3,19 +3,21 @@
 import sys
 from collections.abc import Collection, Iterable, Iterator, Mapping
 from contextlib import AbstractContextManager, nullcontext
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
+from functools import partial
 from typing import Any
 
 import numpy as np
 import torch
 from torch import Tensor, nn
+from torch.nn.modules.batchnorm import _NormBase
 from torch.nn.parallel import DistributedDataParallel
 
 from gblend.custom_models.batch_norm import initial_norms, set_statistics
-from gblend.custom_models.batches import Forward, forward_batch
+from gblend.custom_models.batches import Forward, first_batch, forward_batch
 from gblend.custom_models.copies import copy_model
 from gblend.custom_models.losses import NO_BATCH, MeasuredHead, SampleLoss, measure_samples, pair_by_head
-from gblend.custom_models.ranks import broadcast_buffers, join_ranks, without_padding
+from gblend.custom_models.ranks import broadcast_buffers, join_ranks
 from gblend.data.randomness import preserve_random_state
 from gblend.errors import InputError
 from gblend.sample_losses import SampleLosses
@@ -36,17 +38,18 @@ class Measurer:
 
     def first_logits(self, copy: nn.Module) -> dict[str, Tensor]:
         """Return the logits of the first batch by head, without waiting for other ranks."""
-        with torch.no_grad(), preserve_random_state(), _uncompiled():
-            batch = next((batch for batches in self.batches.values() for batch in batches), None)
+        copy.eval()  # An override of train may return nothing.
+        with torch.no_grad(), preserve_random_state(), _uncompiled(), first_batch(self.batches["train"]) as batch:
             if batch is None:
                 raise InputError(NO_BATCH)
             try:
-                logits, labels = self.forward(copy.eval(), batch)
+                logits, labels = self.forward(copy, batch)
             except (RuntimeError, TypeError, ValueError) as error:
                 if self.forward is forward_batch and not isinstance(error, InputError):
                     error.add_note("OnlineBlend gave the model a batch as it is; to prepare it first, give forward=")
                 raise
-        return {head: values for head, (values, _) in pair_by_head(logits, labels, loss=self.loss).items()}
+            # The logits may be a part of the batch, whose memory an iterator can use again.
+            return {head: values.clone() for head, (values, _) in pair_by_head(logits, labels, loss=self.loss).items()}
 
     def measure_start(
         self, network: nn.Module, *, norms: Collection[str] | None = None
@@ -63,7 +66,7 @@ class Measurer:
             for name, layer in initial_norms(copy).items()
             if (layer.training if norms is None else name in norms)
         }
-        names = set_statistics(layers, lambda: self._run_training_batches(copy), self.ddp) if layers else set()
+        names = self._set_statistics(copy, layers) if layers else set()
         return self.measure(copy), names
 
     def measure(self, copy: nn.Module) -> Measurement:
@@ -85,21 +88,30 @@ class Measurer:
             SampleLosses(train=train, valid=valid) for train, valid in zip(parts["train"], parts["valid"], strict=True)
         ]
 
-    def _run_training_batches(self, copy: nn.Module) -> None:
+    def _set_statistics(self, copy: nn.Module, norms: Mapping[str, _NormBase]) -> set[str]:
         """Run a copy in this thread and uncompiled, where `set_statistics` sees its layers."""
         devices = {layer: layer.device_ids for layer in copy.modules() if isinstance(layer, nn.DataParallel)}
         for layer, ids in devices.items():
             layer.device_ids = ids[:1]
-        with torch.no_grad(), preserve_random_state(), _uncompiled(), without_padding(self.batches["train"]):
-            for batch in self.batches["train"]:
-                self.forward(copy.eval(), batch)
+        copy.eval()
+        with torch.no_grad(), _uncompiled():
+            names = set_statistics(norms, self.batches["train"], run=partial(self.forward, copy), ddp=self.ddp)
         for layer, ids in devices.items():
             layer.device_ids = ids
+        return names
 
 
 def _uncompiled() -> AbstractContextManager[object]:
     """Return a context without compiled code. Importing the compiler only to switch it off would take seconds."""
     return torch.compiler.set_stance("force_eager") if "torch._dynamo" in sys.modules else nullcontext()
+
+
+def guessing_of(measurement: Measurement) -> Measurement:
+    """Return the measurement of a model that guesses, on the same samples."""
+    return {
+        part: {head: replace(measured, losses=measured.guessing) for head, measured in heads.items()}
+        for part, heads in measurement.items()
+    }
 
 
 def require_finite(start: SampleLosses) -> None:

@@ -2,9 +2,9 @@
 
 import logging
 import time
-from collections.abc import Iterable, Iterator, Mapping, Sequence
-from contextlib import contextmanager
-from typing import Any
+from collections.abc import Iterable, Mapping, Sequence, Sized
+from fractions import Fraction
+from typing import Any, cast
 
 import numpy as np
 import torch
@@ -144,19 +144,15 @@ def require_all_samples(batches: Iterable[Any]) -> None:
         )
 
 
-@contextmanager
-def without_padding(batches: Iterable[Any]) -> Iterator[None]:
-    """Let a `DistributedSampler` repeat no sample. The ranks may then have different numbers of batches."""
-    if type(_find_sampler(batches)) is not DistributedSampler:  # A subclass may divide the samples in its own way.
-        yield
-        return
+def share_without_padding(batches: Iterable[Any]) -> dict[int, Fraction]:
+    """Return the share of new samples in the batch that ends with a `DistributedSampler`'s padding, by its index."""
     sampler = _find_sampler(batches)
-    sizes, count = (sampler.total_size, sampler.num_samples), len(sampler.dataset)
-    sampler.total_size, sampler.num_samples = count, len(range(sampler.rank, count, sampler.num_replicas))
-    try:
-        yield
-    finally:
-        sampler.total_size, sampler.num_samples = sizes
+    if type(sampler) is not DistributedSampler:  # A subclass may divide the samples in its own way.
+        return {}
+    loader: Any = batches
+    sizes = [len(batch) for batch in loader.batch_sampler]
+    padding = sum(sizes) - len(range(sampler.rank, len(cast(Sized, sampler.dataset)), sampler.num_replicas))
+    return {len(sizes) - 1: 1 - Fraction(padding, sizes[-1])} if padding > 0 else {}
 
 
 def _find_sampler(batches: Iterable[Any]) -> Any:

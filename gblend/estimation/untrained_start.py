@@ -8,13 +8,13 @@ The head must be that bad on T' too. One that is worse than guessing only on V h
 """
 
 import math
-from collections.abc import Mapping
+from collections.abc import Callable, Mapping
 from dataclasses import replace
 
 import numpy as np
 
 from gblend.estimation.estimate_weights import ProbeLosses
-from gblend.training.guessing_losses import GuessingLosses
+from gblend.schemas.run import EstimateRecord
 
 GUESSING_FACTOR = 1.1
 """Nearly every new head starts a little above guessing, which does not distort G."""
@@ -37,14 +37,19 @@ def starts_from_guessing(measured: Mapping[str, float], guessing: Mapping[str, f
     )
 
 
-def from_guessing(probes: Mapping[str, ProbeLosses], guessing: GuessingLosses) -> tuple[dict[str, ProbeLosses], str]:
-    """Return probes from epoch 0 with the starts that count, and the reason for ``weights.jsonl``, if one changed."""
+def from_guessing(
+    probes: Mapping[str, ProbeLosses], guessing: Callable[[str, str], np.ndarray]
+) -> tuple[dict[str, ProbeLosses], str]:
+    """Return probes from epoch 0 with the starts that count, and the reason for the record, if one changed.
+
+    ``guessing`` gives the loss of guessing for every clip, by head and part ("train" or "heldout").
+    """
     corrected = dict(probes)
     replaced = []
     for head, probe in probes.items():
         starts = {"train": probe.start_train, "heldout": probe.start_heldout}
         guessed = {
-            part: replace(start, loss_nats=np.where(start.counted, guessing.of(head, part), 0.0))
+            part: replace(start, loss_nats=np.where(start.counted, guessing(head, part), 0.0))
             for part, start in starts.items()
         }
         measured = {part: start.mean("loss") for part, start in starts.items()}
@@ -52,3 +57,8 @@ def from_guessing(probes: Mapping[str, ProbeLosses], guessing: GuessingLosses) -
             corrected[head] = replace(probe, start_train=guessed["train"], start_heldout=guessed["heldout"])
             replaced.append(f"{head} (measured {measured['heldout']:.3g} on V, {measured['train']:.3g} on T')")
     return corrected, f"untrained loss replaced by that of guessing: {', '.join(replaced)}" if replaced else ""
+
+
+def with_reason(record: EstimateRecord, reason: str) -> EstimateRecord:
+    """Return the record with the reason of `from_guessing` before those of the later rules."""
+    return replace(record, reason="; ".join(filter(None, [reason, record.reason])))

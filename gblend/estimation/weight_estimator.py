@@ -26,7 +26,7 @@ from gblend.data.run_data import RunData
 from gblend.errors import InputError
 from gblend.estimation.estimate_weights import ProbeLosses, estimate, probe_losses
 from gblend.estimation.probes import Probes, SubmitProbes
-from gblend.estimation.untrained_start import from_guessing
+from gblend.estimation.untrained_start import from_guessing, with_reason
 from gblend.networks.model import BlendModel
 from gblend.schemas.heads import branch_of, heads_by_task
 from gblend.schemas.run import LOSSES_FILE, EstimateRecord, estimate_record
@@ -191,7 +191,7 @@ class WeightEstimator:
             probes = {head: losses[head] for head in heads}
             reason = ""
             if start_epoch == 0 and blend.measure == "loss" and self.config.untrained_start == "guessing":
-                probes, reason = from_guessing(probes, self._guessing)
+                probes, reason = from_guessing(probes, self._guessing.of)
             record = estimate(
                 probes,
                 blend,
@@ -201,6 +201,6 @@ class WeightEstimator:
                 previous=previous[-1] if previous else (),
                 groups=self.data.groups,
             )
-            self.estimates.append(replace(record, reason="; ".join(filter(None, [reason, record.reason]))))
+            self.estimates.append(with_reason(record, reason))
             weights |= record.loss_weights
         return weights

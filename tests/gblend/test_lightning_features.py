@@ -1,6 +1,7 @@
 """The callback gives the right weights beside the other features of Lightning, and leaves the run as it is."""
 
 import copy
+import json
 import pickle
 from unittest.mock import Mock
 
@@ -115,14 +116,44 @@ def test_a_compiled_step_has_weights_in_the_sanity_check():
     assert module.validated[0] == EQUAL
 
 
-def test_the_weights_of_the_sanity_check_can_be_copied_and_merged_as_a_dict():
-    class Merging(Module):
-        def on_validation_start(self):
-            if self.trainer.sanity_checking:
-                weights = self.loss_weights
-                self.merged = [weights.copy(), {"fused": 1.0} | weights, weights | {"x": 1.0}]
+class Saving(Module):
+    """Writes its weights in every hook, as a plain dict allows."""
 
-    assert fit(kind=Merging, max_steps=1)[0].merged == [EQUAL, EQUAL, EQUAL | {"x": 1.0}]
+    def save(self):
+        self.saved = json.dumps(self.loss_weights), pickle.dumps(self.loss_weights)
+
+    on_fit_start = on_train_start = on_validation_start = on_test_start = save
+    test_step = Module.validation_step
+
+
+@pytest.mark.parametrize("stage", ["fit", "validate", "test"])
+def test_the_weights_before_the_first_estimate_are_a_plain_dict(stage):
+    trainer, module, _ = prepare(kind=Saving, max_steps=1)
+    getattr(trainer, stage)(module, DataLoader(HELDOUT, 30))
+    assert json.loads(module.saved[0]) == pickle.loads(module.saved[1]) == EQUAL
+
+
+def test_the_first_use_in_lr_find_leaves_a_plain_dict(tmp_path):
+    class Merging(Module):
+        def training_step(self, batch, index):
+            self.validated.append((type(self.loss_weights) is dict, {"x": 1.0} | self.loss_weights))
+            return super().training_step(batch, index)
+
+    trainer, module, _ = prepare(kind=Merging, default_root_dir=tmp_path)
+    Tuner(trainer).lr_find(module, DataLoader(TRAINING, 16), num_training=2, update_attr=False)
+    assert module.validated[1] == (True, EQUAL | {"x": 1.0})
+
+
+def test_a_later_hook_may_prepare_the_batches():
+    batches = []
+
+    class Preparing(Module):
+        def on_fit_start(self):
+            batches.extend(DataLoader(TRAINING, 20))
+
+    module, blend = fit(kind=Preparing, blend=make_blend(train_batches=batches), max_steps=1)
+    assert module.validated[0] == EQUAL
+    assert_estimate(blend.estimates[0], by_hand())
 
 
 def test_the_sanity_check_keeps_weights_that_the_module_has():
@@ -247,7 +278,7 @@ def test_true_precision_converts_the_inputs_and_not_the_labels(precision, dtype)
     _, blend = fit(model=WithZeros(), blend=make_blend(measured, train=fit_probe, loss=loss), precision=precision)
     converted = [TensorDataset(a.to(dtype), b.to(dtype), y) for a, b, y in (TRAINING.tensors, HELDOUT.tensors)]
     rounding = max(torch.finfo(dtype).eps, 8 * torch.finfo(torch.float32).eps)
-    assert_estimate(blend.estimates[0], by_hand(lambda: Plain().to(dtype), converted), rounding)
+    assert_estimate(blend.estimates[0], by_hand(lambda: Plain().to(dtype), converted, guessing=torch.inf), rounding)
 
 
 def test_a_network_that_the_module_does_not_train_is_refused():

@@ -64,7 +64,8 @@ def test_weights_are_g_over_o_squared_of_every_head_trained_alone():
             F.cross_entropy(network(audio, image)[probe.head], labels).backward()
             optimizer.step()
 
-    weights = online(train).weights_at(0, net())
+    paper = {"blend": BlendConfig(first_epochs=3, fused_floor=0), "loss": nn.CrossEntropyLoss(reduction="none")}
+    weights = online(train, **paper).weights_at(0, net())
     start, scores = net(), []
     for head in HEADS:
         branch = net()

@@ -1,8 +1,10 @@
 """Without BatchNorm and with the same batches, two ranks of a user's loop estimate the weights of one process."""
 
+import math
+
 import pytest
 
-from tests.support.blend_ranks import CALLBACKS, LOADERS, estimates_of, on_two_ranks
+from tests.support.blend_ranks import CALLBACKS, LOADERS, LOUD, estimates_of, on_two_ranks
 from tests.support.cases import seeds
 
 pytestmark = pytest.mark.slow
@@ -35,6 +37,20 @@ def test_two_ranks_count_each_of_an_odd_number_of_samples_once(ranks, loader):
 @pytest.mark.parametrize("loader", LOADERS)
 def test_with_batch_norm_all_ranks_measure_one_model(ranks, loader):
     assert_same(ranks[1][loader, "BatchNorm"], ranks[0]["whole", "BatchNorm"])
+
+
+def test_a_model_may_gather_from_all_ranks_while_it_gets_statistics(ranks):
+    for rank in ranks:
+        assert_same(rank["gathering"], ranks[0]["whole", "BatchNorm"])
+
+
+def test_all_ranks_start_the_heads_from_guessing_that_one_process_does(ranks):
+    first, second = (rank["loud"][0] for rank in ranks)
+    alone = estimates_of(0, **LOUD)[0]
+    assert first == second
+    assert first.reason == alone.reason
+    assert first.start_valid == pytest.approx(alone.start_valid)
+    assert pytest.approx(math.log(3)) in first.start_valid
 
 
 def test_one_rank_with_a_plain_module_waits_for_no_other_and_is_warned(ranks):

@@ -6,7 +6,7 @@ import torch
 from hypothesis import given, strategies as st
 from torch import nn
 
-from gblend import OnlineBlend
+from gblend import BlendConfig, OnlineBlend
 from tests.support.cases import SEEDS, examples
 
 COUNT = 12
@@ -61,3 +61,30 @@ def test_a_sample_counts_unless_all_its_integers_are_negative_or_a_float_is_nan(
     estimate = estimate_of(OneHead(), batches)
     assert estimate.train_clips == (sum(counts),)
     assert estimate.start_train[0] == pytest.approx(float(squares(inputs[counts], None).mean()), abs=TOLERANCE)
+
+
+@examples(15)
+@given(SEEDS, CUTS, st.integers(2, 5), st.booleans(), st.sampled_from([0.1, 1.0, 30.0]))
+def test_only_a_first_start_far_above_guessing_is_replaced(seed, cuts, classes, is_multi_label, level):
+    rng = np.random.default_rng(seed)
+    logits = torch.from_numpy(rng.normal(0, level, (2, COUNT, classes)))
+    if is_multi_label:
+        labels = torch.from_numpy(rng.integers(2, size=(2, COUNT, classes))).float()
+        losses, guessing = (logits.exp().log1p() - labels * logits).mean(dim=2), np.log(2)
+    else:
+        labels = torch.from_numpy(rng.integers(classes, size=(2, COUNT)))
+        losses, guessing = logits.logsumexp(dim=2) - logits.gather(2, labels[..., None])[..., 0], np.log(classes)
+    labels[:, 0] = -1
+    measured = losses[:, 1:].mean(dim=1).tolist()
+    train, valid = (
+        list(zip(logits[at].tensor_split(cuts), labels[at].tensor_split(cuts), strict=True)) for at in (0, 1)
+    )
+    schedule = BlendConfig(first_epochs=1)
+    blend = OnlineBlend(epochs=2, train=lambda *_: None, train_batches=train, valid_batches=valid, blend=schedule)
+    for epoch in range(2):
+        blend.weights_at(epoch, OneHead())
+    first, later = blend.estimates
+    is_replaced = min(measured) > 1.1 * guessing
+    assert first.start_train + first.start_valid == pytest.approx([guessing] * 2 if is_replaced else measured, rel=1e-5)
+    assert ("guessing: fused" in first.reason) == is_replaced
+    assert later.start_train + later.start_valid == pytest.approx(measured, rel=1e-5)

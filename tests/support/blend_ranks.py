@@ -18,6 +18,7 @@ from torch.utils.data import DataLoader, DistributedSampler
 import gblend as gb
 from gblend.custom_models import ranks
 from gblend.process.logs import redirect_log
+from gblend.training.loss import clip_losses
 
 LOADERS = {
     "whole": lambda samples: DataLoader(samples, 5),
@@ -49,13 +50,29 @@ class Net(nn.Module):
         return {"a": self.heads["a"](a), "v": self.heads["v"](v), "fused": self.heads["fused"](torch.cat([a, v], 1))}
 
 
+class GatheringNorm(nn.BatchNorm1d):
+    """Also collects its inputs from all ranks, as a contrastive loss does. That needs batches of one size."""
+
+    def forward(self, input):
+        dist.all_gather([torch.empty_like(input) for _ in range(2)], input.detach())
+        return super().forward(input)
+
+
+def loud_forward(model, batch):
+    return {head: 20 * logits for head, logits in model(*batch[:2]).items()}, batch[2]
+
+
+LOUD = {"forward": loud_forward, "loss": clip_losses}
+"""Settings with which the heads start far above guessing, which is known for the default loss."""
+
+
 def draw_samples(count):
     signals = 2 * torch.eye(6, dtype=torch.float64)
     return [(*(torch.randn(2, 6) + signals[at % 3]), at % 3) for at in range(count)]
 
 
 def estimates_of(
-    seed, *, loader=LOADERS["whole"], wrap=None, norm=nn.Identity, in_probe=lambda branch: None, **callbacks
+    seed, *, loader=LOADERS["whole"], wrap=None, norm=nn.Identity, in_probe=lambda branch: None, **settings
 ):
     """Train for two super-epochs. With ``wrap``, this rank has half of every batch."""
     torch.manual_seed(seed)
@@ -85,9 +102,8 @@ def estimates_of(
         train=train_probe,
         train_batches=loader(training[:21]),
         valid_batches=loader(holdout),
-        loss=nn.CrossEntropyLoss(reduction="none"),
         blend=gb.BlendConfig(first_epochs=1, next_epochs=1),
-        **callbacks,
+        **{"loss": nn.CrossEntropyLoss(reduction="none")} | settings,
     )
     for epoch in range(2):
         train_epoch(model, blend.weights_at(epoch, model))
@@ -150,6 +166,8 @@ def _work(rank, seeds, directory):
         for name, loader in LOADERS.items():
             outcomes[name] = [estimates_of(seed, loader=loader, wrap=ddp) for seed in seeds]
             outcomes[name, "BatchNorm"] = estimates_of(0, loader=loader, wrap=ddp, norm=nn.BatchNorm1d)
+    outcomes["gathering"] = estimates_of(0, loader=LOADERS["padded"], wrap=ddp, norm=GatheringNorm)
+    outcomes["loud"] = estimates_of(0, loader=LOADERS["uneven"], wrap=ddp, **LOUD)
     outcomes |= {name: estimates_of(0, wrap=ddp, **callbacks) for name, callbacks in CALLBACKS.items()}
     outcomes |= {name: numbers_in_probes(name) for name in ("torch", "numpy", "random")}
     outcomes["late"] = warning_of_a_lone_rank(directory / "warned")

@@ -12,6 +12,7 @@ from tests.support.custom_loop import HELDOUT, TRAINING
 
 HEADS = ("audio", "image", "fused")
 PROBE_EPOCHS = 2
+LN_3 = float(np.log(3))
 
 ROUNDING = 8 * torch.finfo(torch.float32).eps
 """Relative error of a mean loss. Other batch sizes change the order of the sums in a few layers."""
@@ -85,17 +86,22 @@ def mean_loss(model, head, data, loss=cross_entropy):
     return float(loss(model.eval()(audio, image)[head], labels).double().mean())
 
 
-def by_hand(make_model=Plain, data=(TRAINING, HELDOUT), loss=cross_entropy, *, make_start=None):
-    """Return the mean losses of the probes, (start and end, train and valid, head)."""
+def by_hand(make_model=Plain, data=(TRAINING, HELDOUT), loss=cross_entropy, *, make_start=None, guessing=LN_3):
+    """Return the mean losses of the probes, (start and end, train and valid, head).
+
+    ``guessing`` is the loss that replaces a far higher start: infinite if the blend has a ``loss`` of its own.
+    """
     losses = np.zeros((2, 2, len(HEADS)))
     for at, head in enumerate(HEADS):
         start, end = (make_start or make_model)(), make_model()
         train(end, {head: 1.0}, PROBE_EPOCHS, data=data[0], loss=loss)
         losses[..., at] = [[mean_loss(model, head, part, loss) for part in data] for model in (start, end)]
+        if (losses[0, :, at] > 1.1 * guessing).all():
+            losses[0, :, at] = guessing
     return losses
 
 
-def assert_estimate(estimate, losses, rounding=ROUNDING):
+def assert_estimate(estimate, losses, rounding=ROUNDING, *, floor=0.1):
     """Compare the losses with those `by_hand`, and the weights with G / O^2 within what their rounding allows."""
     assert estimate.heads == HEADS
     measured = [[estimate.start_train, estimate.start_valid], [estimate.end_train, estimate.end_valid]]
@@ -104,4 +110,7 @@ def assert_estimate(estimate, losses, rounding=ROUNDING):
     scores = gain.clip(min=0) / (train_fall - gain) ** 2
     error = rounding * losses.max()  # G has two losses, and O four. Normalizing at most doubles a relative error.
     relative = 2 * (2 * error / abs(gain) + 2 * 4 * error / abs(train_fall - gain)).max()
-    assert estimate.weights == pytest.approx(tuple(scores / scores.sum()), rel=relative)
+    weights = scores / scores.sum()
+    if weights[-1] < floor:
+        weights = np.append((1 - floor) * scores[:-1] / scores[:-1].sum(), floor)
+    assert estimate.weights == pytest.approx(tuple(weights), rel=relative)

@@ -9,12 +9,17 @@ from torch import nn
 from torch.utils.data import DataLoader, TensorDataset
 
 from gblend import InputError
+from tests.support import plain_probes
 from tests.support.custom_loop import HELDOUT, TRAINING
-from tests.support.plain_probes import Plain, assert_estimate, by_hand, first_estimate, mean_loss, train
+from tests.support.plain_probes import Plain, assert_estimate, cross_entropy, mean_loss, train
 
 DECIBELS = [TensorDataset(a, 5 * image - 40, y) for a, image, y in (TRAINING.tensors, HELDOUT.tensors)]
 
 new_model = partial(Plain, norm=nn.BatchNorm1d)
+
+# With the default loss, guessing would replace a wrong start, and hide it.
+first_estimate = partial(plain_probes.first_estimate, loss=cross_entropy)
+by_hand = partial(plain_probes.by_hand, guessing=torch.inf)
 
 
 class ChannelsLast(nn.BatchNorm1d):

@@ -3,14 +3,16 @@
 import copy
 import pickle
 import threading
+from functools import partial
 from types import SimpleNamespace
 
 import pytest
 import torch
 from torch import nn
-from torch.utils.data import DataLoader
+from torch.utils.data import DataLoader, IterableDataset
 
 from gblend import InputError, OnlineBlend
+from gblend.custom_models.copies import parameter_values
 from tests.support.custom_loop import HELDOUT, TRAINING
 from tests.support.plain_probes import (
     HEADS,
@@ -96,6 +98,118 @@ def test_a_shared_backbone_stays_shared_in_the_copies():
         return model
 
     assert_estimate(first_estimate(shared()), by_hand(shared))
+
+
+class Tied(Plain):
+    """The head of the audio also uses a view of the weight of the image's head, which ``tie`` makes."""
+
+    def __init__(self, tie, *, keeps):
+        super().__init__()
+        self.make = tie
+        self.kept = tie(self.heads["image"].weight) if keeps else None
+
+    def classify(self, audio, image):
+        logits = super().classify(audio, image)
+        view = self.make(self.heads["image"].weight) if self.kept is None else self.kept
+        return {head: values + (audio[:, : len(view)] @ view) for head, values in logits.items()}
+
+
+TIES = {
+    "transposed": lambda weight: weight.t(),
+    "a part": lambda weight: weight[:, 2:6].t(),
+    "expanded": lambda weight: weight[1, 3:6].expand(8, 3),
+    "detached": lambda weight: weight.detach().t(),
+    "a frozen parameter": lambda weight: nn.Parameter(weight[:, 1:].t(), requires_grad=False),
+}
+
+
+@pytest.mark.parametrize("tie", TIES)
+def test_a_view_of_a_parameter_follows_it_in_the_probes(tie):
+    estimate = first_estimate(trained(Tied(TIES[tie], keeps=True)))
+    assert_estimate(estimate, by_hand(lambda: trained(Tied(TIES[tie], keeps=False))))
+
+
+def test_a_view_follows_its_parameter_in_the_branch_of_a_user():
+    estimate = first_estimate(Tied(torch.t, keeps=True), branch=lambda model, head: copy.deepcopy(model))
+    assert_estimate(estimate, by_hand(lambda: Tied(torch.t, keeps=False)))
+
+
+def test_a_view_of_another_type_is_refused():
+    model = Plain()
+    model.phases = torch.view_as_complex(model.heads["image"].weight.view(-1, 2))
+    with pytest.raises(InputError, match=r"keeps a view torch\.complex64 \(12,\) .* make this view in forward"):
+        first_estimate(model)
+
+
+class Offloaded(nn.Module):
+    """Its layers are on the meta device, and get their values for each call."""
+
+    def __init__(self, layers):
+        super().__init__()
+        self.stored = dict(layers.state_dict())
+        self.layers = layers.to("meta")
+
+    def forward(self, inputs):
+        return torch.func.functional_call(self.layers, self.stored, inputs)
+
+
+@pytest.mark.parametrize("name", ["audio", "image"], ids=["first parameter", "with BatchNorm"])
+def test_a_frozen_encoder_may_be_offloaded(name):
+    def frozen():
+        model = Plain(norm=nn.BatchNorm1d)
+        model.image.eval()
+        getattr(model, name).requires_grad_(False)
+        return model
+
+    model = frozen()
+    setattr(model, name, Offloaded(getattr(model, name)))
+    assert_estimate(first_estimate(model), by_hand(frozen))
+
+
+def test_a_large_frozen_parameter_is_not_kept_once_more():
+    model = Plain()
+    model.table = nn.Parameter(torch.zeros(1000, 1000), requires_grad=False)
+    assert sum(kept.values.untyped_storage().nbytes() for kept in parameter_values(model)) < model.table.nbytes / 100
+
+
+def test_a_probe_that_unfreezes_its_copy_counts_as_training():
+    def train_probe(branch, probe):
+        train(branch.requires_grad_(), probe.weights, probe.epochs)
+        branch.requires_grad_(False)
+
+    assert first_estimate(Plain().requires_grad_(False), train=train_probe) == first_estimate(Plain())
+
+
+class ReturnsNothing(Plain):
+    def train(self, mode=True):
+        super().train(mode)
+
+
+@pytest.mark.parametrize("branch", [None, lambda model, head: copy.deepcopy(model)])
+@pytest.mark.parametrize("training", [False, True])
+def test_an_override_of_train_may_return_nothing(training, branch):
+    model = ReturnsNothing(norm=nn.BatchNorm1d)
+    model.train(training)
+    assert first_estimate(model, branch=branch) == first_estimate(Plain(norm=nn.BatchNorm1d))
+
+
+class Rewinding(IterableDataset):
+    """Goes on where the last reader stopped, and begins anew only after its last batch."""
+
+    def __init__(self, samples):
+        self.batches, self.at = list(DataLoader(samples, 20)), 0
+
+    def __iter__(self):
+        while self.at < len(self.batches):
+            self.at += 1
+            yield self.batches[self.at - 1]
+        self.at = 0
+
+
+@pytest.mark.parametrize("wrap", [lambda batches: batches, partial(DataLoader, batch_size=None)], ids=["own", "loader"])
+def test_batches_may_rewind_only_at_their_end(wrap):
+    batches = {"train_batches": wrap(Rewinding(TRAINING)), "valid_batches": wrap(Rewinding(HELDOUT))}
+    assert_estimate(first_estimate(Recording(reads=False), **batches), by_hand())
 
 
 def test_a_model_that_cannot_be_copied_is_refused():
@@ -233,16 +347,28 @@ def test_a_second_training_with_one_blend_is_refused_also_if_the_first_model_is_
             blend.weights_at(0, Plain())
 
 
+@pytest.mark.parametrize("is_frozen", [False, True])
+def test_a_second_model_is_refused_although_it_shares_an_encoder(is_frozen):
+    blend, first, second = make_blend(), Plain(), Plain()
+    second.audio = first.audio.requires_grad_(not is_frozen)
+    for epoch in range(4):
+        blend.weights_at(epoch, first)
+    with pytest.raises(InputError, match="use a new OnlineBlend for each training"):
+        blend.weights_at(0, second)
+
+
 @pytest.mark.parametrize(
     "ask",
     [
         lambda blend, model: blend.weights_at(0, model),
         lambda blend, model: blend.weights_at(0, nn.DataParallel(model)),
+        lambda blend, model: blend.weights_at(0, model.requires_grad_(False)),
+        lambda blend, model: blend.weights_at(0, nn.Sequential(model, nn.Linear(3, 3))),
         lambda blend, model: blend.weights_at(1, Plain()),
         lambda blend, model: (blend.load_state_dict(blend.state_dict()), blend.weights_at(0, Plain()))[1],
         lambda blend, model: (blend.estimates.clear(), blend.weights_at(0, Plain()))[1],
     ],
-    ids=["same model", "wrapped", "later epoch", "state loaded", "estimates cleared"],
+    ids=["same model", "wrapped", "frozen", "extended", "later epoch", "state loaded", "estimates cleared"],
 )
 def test_all_other_calls_accept_any_model(ask):
     blend, model = used_blend()

@@ -1,5 +1,6 @@
 """Outputs and labels are measured as the user means them, or refused. What limits an estimate is logged."""
 
+import math
 import re
 
 import pytest
@@ -56,7 +57,8 @@ OWN_LOSSES = {
 def test_an_own_loss_measures_all_samples(kind, lines):
     outputs, change, loss = OWN_LOSSES[kind]
     data = relabelled(change)
-    assert_estimate(first_estimate(Plain(outputs), data, loss, loss=loss), by_hand(lambda: Plain(outputs), data, loss))
+    expected = by_hand(lambda: Plain(outputs), data, loss, guessing=math.inf)
+    assert_estimate(first_estimate(Plain(outputs), data, loss, loss=loss), expected)
     assert not any("left out" in line for line in lines)
 
 
@@ -74,7 +76,8 @@ def test_an_own_loss_measures_all_samples(kind, lines):
 )
 def test_the_default_loss_takes_classes_and_multi_label_targets(change, loss):
     data = relabelled(change)
-    assert_estimate(first_estimate(Plain(), data, loss), by_hand(Plain, data, loss))
+    guessing = math.log(2 if loss is binary else 3)
+    assert_estimate(first_estimate(Plain(), data, loss), by_hand(Plain, data, loss, guessing=guessing))
 
 
 @pytest.mark.parametrize(
