@@ -1,12 +1,13 @@
 from . import recipes
 from .api.auto import AutoResult, auto
-from .api.comparison import Comparison, load_comparison
+from .api.comparison import Comparison
 from .api.dataset import Dataset
 from .api.manifest import Manifest
 from .api.predictions import Predictions
 from .api.preprocessing import preprocess
 from .api.run import Run, load_run
 from .api.search_result import SearchResult
+from .api.stored_comparisons import load_comparison
 from .api.training import compare, fit
 from .api.tuning import tune
 from .config import (

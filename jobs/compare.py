@@ -28,13 +28,14 @@ def compare(
     seeds: tuple[int, ...] | None = None,
     folds: str = "",
     schedule: str = "",
+    baseline: str = "",
     dry_run: bool = False,
     compute: Flat[ComputeConfig] = COMPUTE,
     video: Unchanged[str] = None,
     recipe: Unchanged[TrainConfig] = None,
     given: Unchanged[ChangedRecipe] = None,
 ) -> Result:
-    """Train every method with every seed and compare them: OUT/report.html, OUT/table.json, OUT/runs/.
+    """Train every method with every seed and compare them: OUT/report.html, OUT/table.{csv,json}, OUT/runs/.
 
     If you run it again, it keeps finished runs.
 
@@ -53,6 +54,7 @@ def compare(
             folds. Each fold is the test split once, with seeds of its own; the next fold is val, and the others train.
             Clips without a fold are left out.
         schedule: `best.json` of a search. Its settings replace those of the recipe, and flags replace both.
+        baseline: The method to which the table shows paired differences, in place of naive. The verdict stays.
         dry_run: Only try a few steps of every phase on the real workers, and print the projected time and memory.
         compute: Workers and their resources.
         video: A video to name in the command that uses the recommended model.
@@ -70,6 +72,7 @@ def compare(
             folds=folds,
             schedule=schedule,
             compute=compute,
+            baseline=baseline,
             dry_run=dry_run,
         )
     if isinstance(comparison, gblend.TrainingEstimate):

@@ -63,9 +63,10 @@ def evaluate(
     Args:
         run: Run directory, written by `gblend train`; of an unfinished run, the last checkpoint is scored. Or a
             comparison directory: then all its runs are scored, and its table and report compare the methods by these
-            scores.
+            scores. With --without or other --data, the table goes to its evaluation/ instead.
         data: Dataset directory with the same features. Or labelled files, as `gblend auto` takes them, which get a
             score with its interval and a report. Classes are matched by name. Default: the dataset of the run.
+            If they have its clip ids, a run of one fold is scored on the clips of that fold.
         split: The split to score. Of files without a test split, val is scored, or else all.
         clips: Windows per clip, spread evenly in time. With 1, the central window is used, as in training.
         crops: Crops per window: the centre, or three along the longer side of the frame.
@@ -161,15 +162,29 @@ def evaluate(
     )
     if exists(f"{absolute(run)}/{AUTO_FILE}"):  # As a comparison, it would get a report without its model.
         raise InputError(f"{run} is a directory of `gblend auto`; its model is --run {run.rstrip('/')}/model")
-    of_files: dict[str, Any] = {"videos": videos, "groups": groups, "follow_links": follow_links, "images": images}
-    of_files["frame_rate"] = frame_rate
+    of_files: dict[str, Any] = {
+        "videos": videos,
+        "groups": groups,
+        "follow_links": follow_links,
+        "frame_rate": frame_rate,
+    }
     if is_directory(f"{absolute(run)}/runs"):
-        refuse_unused(evaluate, "for a comparison", missing=missing, without=without, out=out, **of_files)
+        refuse_unused(evaluate, "for a comparison", missing=missing, out=out, images=images)
         if split == "train":
             raise InputError("--split train does not compare methods; use val or test, or name one run with --run")
         comparison = gblend.load_comparison(run).evaluate(
-            data, split=split, views=clips, crops=crops, compute=compute, precision=precision
+            data,
+            split=split,
+            views=clips,
+            crops=crops,
+            without=without,
+            compute=compute,
+            precision=precision,
+            **of_files,
         )
+        if not isinstance(comparison, gblend.Comparison):
+            echo(f"\n{comparison.to_text(columns=terminal_columns())}\n\nThe table as CSV: {comparison.csv_path}")
+            return Result(path=comparison.path, data=comparison.to_json())
         comparison.save(comparison.path)
         echo(f"\n{comparison.to_text(columns=terminal_columns())}")
         return Result(path=f"{comparison.path}/report.html", data=comparison.to_json())
@@ -183,6 +198,7 @@ def evaluate(
         out=out,
         compute=compute,
         precision=precision,
+        images=images,
         **of_files,
     )
     echo(str(evaluation))

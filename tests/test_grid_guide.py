@@ -19,7 +19,7 @@ from tests.support.commands import commands_in
 from tests.support.paths import ROOT
 
 SCRIPT = runpy.run_path(str(ROOT / "examples/grid_letters.py"))
-LINES = "\n".join(re.findall(r"```sh\n(.*?)```", (ROOT / "docs/guides/grid.md").read_text(), flags=re.DOTALL))
+BLOCKS = re.findall(r"```(sh|python)\n(.*?)```", (ROOT / "docs/guides/grid.md").read_text(), flags=re.DOTALL)
 
 RATE_HZ = 44100
 
@@ -77,18 +77,36 @@ def test_the_guide_leads_from_the_download_to_predictions_and_every_head_learns(
     rng = np.random.default_rng(0)
     for number in range(70):
         write_sentence(f"s{number}" if number else "lgwazp", "ab"[number % 2], rng)
-    monkeypatch.setattr(sys, "argv", shlex.split(re.search(r"^python (.*)", LINES, flags=re.MULTILINE)[1]))
-    SCRIPT["main"]()
+    monkeypatch.syspath_prepend(tmp_path)
+    # The submitted commands run here too, and would refuse the finished work if their settings differed.
+    for language, block in BLOCKS:
+        if language == "python" and "gb.Method" in block:
+            Path("my_lab.py").write_text(block)
+        elif language == "python":
+            capsys.readouterr()
+            exec(block, {})
+            latex = capsys.readouterr().out
+        for line in block.replace("\\\n", " ").replace("$PWD", str(tmp_path)).splitlines() if language == "sh" else ():
+            if line.startswith("python "):
+                monkeypatch.setattr(sys, "argv", shlex.split(line)[1:])
+                SCRIPT["main"]()
+            for command in commands_in(line):
+                assert main(command) == 0, capsys.readouterr().err
+    sys.modules.pop("my_lab")
     assert pd.read_csv("videos.csv").value_counts(["label", "fold"]).tolist() == [7] * 10
 
-    # The submitted commands run here too, and would refuse the finished work if their settings differed.
-    for command in commands_in(LINES.replace("$PWD", str(tmp_path))):
-        assert main(command) == 0, capsys.readouterr().err
+    assert re.search(r"my\\_lab:FavorFused & \d+ & [01]\.\d{3} & -?0\.\d{3} & 0\.\d{3} ", latex)
+    assert "<svg" in Path("figures/weights.svg").read_text()
+    noisy, hidden = (pd.read_csv(path) for path in sorted(Path("comparison/evaluation").glob("*.csv")))
+    assert set(noisy["method"]) - set(hidden["method"]) == {"uni:logmel"}
+    assert set(hidden["baseline"].dropna()) == set(noisy["baseline"].dropna()) == {"online"}
+    # Neither ablation touches the flow.
+    assert min(table.set_index("method")["test"]["uni:flow"] for table in (noisy, hidden)) >= 0.8
 
     accuracies = {}
     for run in gb.load_comparison("comparison").runs:
         for head, score in read_run(run.path).result.scores["test"].items():
             accuracies.setdefault((run.method, head), []).append(score.value)
-    assert [len(by_fold) for by_fold in accuracies.values()] == [5] * 9
+    assert [len(by_fold) for by_fold in accuracies.values()] == [5] * 12
     assert {name: by_fold for name, by_fold in accuracies.items() if np.mean(by_fold) < 0.8} == {}
     assert pd.read_parquet("predictions.parquet")["label"].tolist() == ["a"] * 35

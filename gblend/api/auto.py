@@ -282,5 +282,7 @@ def _compare(training: _Training, page: ModelReport) -> Comparison:
     comparison = again_if_changed(root, train)
     assert isinstance(comparison, Comparison), "it is no dry run"
     compared = result_of(comparison)
-    report_on(compared, out=f"{root}/{REPORT_FILE}", data=absolute(data), clips_per_split=0, next_steps=[], model=page)
+    report_on(compared, data=absolute(data), clips_per_split=0, next_steps=[], model=page).write(
+        f"{root}/{REPORT_FILE}"
+    )
     return comparison

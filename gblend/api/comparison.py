@@ -1,15 +1,17 @@
 """`Comparison`: finished runs side by side."""
 
 import html
-import math
+import logging
 import os
 from collections.abc import Callable, Sequence
-from functools import partial
-from typing import Any, Literal
+from functools import cached_property, partial
+from typing import TYPE_CHECKING, Any, Literal
 
 import pyarrow as pa
 
-from gblend.api.evaluation import evaluate_runs
+from gblend.api.ablation import ComparisonEvaluation, evaluate_ablation
+from gblend.api.evaluation import are_labelled_files, evaluate_runs, refuse_file_options
+from gblend.api.prediction_inputs import media_root
 from gblend.api.run import Run
 from gblend.api.tabular import Tabular
 from gblend.config import ComputeConfig
@@ -17,18 +19,23 @@ from gblend.data.choose_window import Crops, Views
 from gblend.errors import InputError
 from gblend.report.defaults import CLIPS_PER_SPLIT, TITLE
 from gblend.report.freshness import update_report
-from gblend.report.next_comparison import with_next_comparison
+from gblend.results.ablation import Ablation
 from gblend.results.comparison import ComparisonResult, compare_runs
-from gblend.results.run_notes import name_by_settings
+from gblend.results.export import CSV_FILE, flat_table, write_csv
 from gblend.results.table_columns import table_cells
-from gblend.runs.finished_runs import FinishedRun, begun_runs, read_run, read_runs, unfinished_runs
+from gblend.runs.finished_runs import FinishedRun, begun_runs, read_run
+from gblend.runs.identity.dataset_location import is_dataset_of
 from gblend.schemas.checks import require_one_of
-from gblend.schemas.heads import FUSED
-from gblend.schemas.run import BEST_HEAD, FIGURE_FILE, MEAN, REPORT_FILE, STACK, TABLE_FILE
-from gblend.storage.documents import write_json, write_text
+from gblend.schemas.run import FIGURE_FILE, REPORT_FILE, TABLE_FILE
+from gblend.storage.documents import read_optional, write_json, write_text
 from gblend.storage.outputs import require_writable_file
 from gblend.storage.paths import PathLike, absolute, require_suffix
 from gblend.training.mixed_precision import Precision, require_precision
+
+if TYPE_CHECKING:  # Importing what draws takes seconds.
+    import gblend.report.page
+
+logger = logging.getLogger(__name__)
 
 
 class Comparison(Tabular):
@@ -65,7 +72,10 @@ class Comparison(Tabular):
 
     @property
     def recommended(self) -> Run | None:
-        """The first run of the method that is recommended, by the scores on val. None if no model has learned."""
+        """The first run of the method that is recommended, by the scores on val.
+
+        None if no model has learned, or if the runs have different datasets.
+        """
         return None if self._best is None else Run(self._best)
 
     @property
@@ -73,22 +83,15 @@ class Comparison(Tabular):
         """The verdict (whether joint training hurts, what a remedy gains, what to use), and then its details."""
         return self._result.advice.sentences
 
-    @property
+    @cached_property
     def table(self) -> pa.Table:
-        """A row per method: mean and standard deviation of its score on val and test, training score, cost."""
-        table = self._result.table
-        rows: list[dict[str, Any]] = []
-        for row in table.rows:
-            values = {"method": row.method, "metric": table.metric_label, "runs": len(row.seeds)}
-            for split in ("val", "test"):
-                score = row.scores(split).get(row.primary)
-                values |= {split: score and score.mean, f"{split}_sd": score and score.sd}
-            training = {
-                "train": row.training.score if math.isfinite(row.training.score) else None,
-                "cost": row.training.cost,
-            }
-            rows.append({**values, "branch_epochs": row.branch_epochs, "seconds": row.seconds} | training)
-        return pa.Table.from_pylist(rows)
+        """A row per method, as in ``table.csv``.
+
+        ``val`` and ``test`` are mean scores by the main ``predictor``. ``val_fused`` and ``test_fused`` are those of
+        the fused or only head, and ``difference`` is that of this head to the ``baseline``, ± ``difference_95``.
+        ``parameters`` counts those of a method's model, and is empty if that cannot be loaded.
+        """
+        return flat_table(self._result.table, self._result.runs)
 
     def to_arrow(self) -> pa.Table:
         """Return `table`."""
@@ -107,46 +110,75 @@ class Comparison(Tabular):
 
     def evaluate(
         self,
-        data: PathLike | None = None,
+        data: Any = None,
         *,
         split: Literal["val", "test"] = "test",
         views: int = 10,
         crops: Crops = "centre",
+        without: Sequence[str] = (),
         compute: ComputeConfig | None = None,
+        videos: PathLike | None = None,
+        groups: str = "",
+        follow_links: bool = False,
+        frame_rate: float | None = None,
         precision: Precision = "fp32",
-    ) -> "Comparison":
+    ) -> "Comparison | ComparisonEvaluation":
         """Evaluate every run as `Run.evaluate` does, and return the comparison by these scores.
 
         Later reports use them, too. `save` writes the table and the report again.
 
+        With ``without`` or other data, return a `ComparisonEvaluation`, whose files are in ``evaluation/``. Later
+        reports do not change. Differences are to the baseline of this object, or else to that of ``table.json``.
+
         Args:
-            data: Where the dataset of the runs is, if it has moved.
+            data: Where the dataset of the runs is, if it has moved. Or another dataset, or a folder or table of
+                labelled files. If these have the clip ids of the runs' dataset, each run is scored on its own fold.
             split: The split to score.
             views: Windows per clip, spread evenly in time.
             crops: Crops per window: ``centre``, or ``three`` along the longer side of the frame.
+            without: Modalities to hide from the models. A model that reads no other one gets no row.
             compute: Workers and their resources.
+            videos: For a table of files, their root. Default: the folder of the table.
+            groups: For a folder, which files have the same source, as for `gblend.auto`.
+            follow_links: For files, follow links that lead out of their root.
+            frame_rate: For files, the frames per second of folders of frames.
             precision: Precision of the models.
         """
         require_precision(precision)
         require_one_of("split", split, ("val", "test"))
-        windows = Views(windows_in_time=views, crops=crops)
-        runs = [read_run(run.directory) for run in self._result.runs]  # With the names and predictors of their own.
-        evaluate_runs(
-            runs, data=absolute(data) if data else "", split=split, views=windows, precision=precision, compute=compute
-        )
-        result = compare_runs(self._result.runs, data=absolute(data) if data else "")
-        advise = partial(self._advise, data=absolute(data)) if data else self._advise
+        windows, result = Views(windows_in_time=views, crops=crops), self._result
+        without = tuple(sorted({without} if isinstance(without, str) else set(without)))
+        stored = read_stored_table(self.path).get("baseline", "")
+        baseline = result.table.baseline or (stored if result.table.row(stored) else "")
+        files = None
+        if are_labelled_files(data):
+            from gblend.api.file_evaluation import list_files  # Not at the top, so that other jobs start sooner.
+
+            files = list_files(
+                data, media_root(videos, follow_links=follow_links, frame_rate=frame_rate), groups=groups
+            )
+            other, data = absolute(data) if isinstance(data, str | os.PathLike) else "table", ""
+        else:
+            refuse_file_options(videos=videos, groups=groups, follow_links=follow_links, frame_rate=frame_rate)
+            data = absolute(data) if data else ""
+            other = "" if not data or all(is_dataset_of(r.directory, r.config, data) for r in result.runs) else data
+        if without or other:
+            ablation = Ablation(split=split, views=windows, without=without, data=other)
+            options: dict[str, Any] = {"baseline": baseline, "precision": precision, "compute": compute}
+            return evaluate_ablation(result, ablation, out=self.path, data=data, files=files, **options)
+        runs = [read_run(run.directory) for run in result.runs]  # With the names and predictors of their own.
+        evaluate_runs(runs, data=data, split=split, views=windows, precision=precision, compute=compute)
         return Comparison(
-            result,
+            compare_runs(result.runs, data=data, baseline=baseline, search_notes=result.search_notes),
             path=self.path,
             data=self._data,
             commands=self._commands,
-            advise=advise,
+            advise=partial(self._advise, data=data) if data else self._advise,
             unfinished=self.unfinished,
         )
 
     def save(self, out: PathLike) -> None:
-        """Write ``table.json``, ``comparison.svg`` and ``report.html`` into a directory. `compare` has done that."""
+        """Write ``table.json``, ``table.csv``, ``comparison.svg`` and ``report.html``, as `compare` has done."""
         out = absolute(out)
         self.save_table(out)
         if self._data:
@@ -155,14 +187,21 @@ class Comparison(Tabular):
             self.write_report(f"{out}/{REPORT_FILE}")
 
     def save_table(self, out: str) -> None:
-        """Write only ``table.json`` and ``comparison.svg``."""
+        """Write only ``table.json``, ``table.csv`` and ``comparison.svg``."""
         require_writable_file(f"{out}/{TABLE_FILE}")
         write_json(f"{out}/{TABLE_FILE}", self.to_json())
+        write_csv(f"{out}/{CSV_FILE}", self.table)
         if figure := self._figure():
             write_text(f"{out}/{FIGURE_FILE}", figure)
 
     def write_report(
-        self, out: PathLike, *, title: str = TITLE, data: PathLike = "", clips_per_split: int = CLIPS_PER_SPLIT
+        self,
+        out: PathLike,
+        *,
+        title: str = TITLE,
+        data: PathLike = "",
+        clips_per_split: int = CLIPS_PER_SPLIT,
+        figures: PathLike = "",
     ) -> str:
         """Write one self-contained HTML page, and return its path.
 
@@ -171,19 +210,27 @@ class Comparison(Tabular):
             title: Title of the page.
             data: Dataset for the sample clips and the data section. Default: that of the runs.
             clips_per_split: Number of sample clips per split.
+            figures: A directory that also gets each figure of the page as an SVG file.
         """
-        from gblend.report.comparison_report import report_on
+        from gblend.report.figure_files import write_figures
 
         require_suffix(os.fspath(out), ".html", ".htm", holds="an HTML page")
         require_writable_file(absolute(out))
+        page = self._page(title=title, data=absolute(data) if data else "", clips_per_split=clips_per_split)
+        write_figures(page, absolute(figures) if figures else "")
+        return page.write(absolute(out))
+
+    def _page(self, *, title: str, data: str, clips_per_split: int) -> "gblend.report.page.Page":
+        from gblend.report.comparison_report import report_on
+
         result = self._result
         if data and result.lacks_groups:
-            result = self._advise(compare_runs(result.runs, data=absolute(data)), data=absolute(data))
+            kept: dict[str, Any] = {"baseline": result.table.baseline, "search_notes": result.search_notes}
+            result = self._advise(compare_runs(result.runs, data=data, **kept), data=data)
         return report_on(
             result,
-            out=absolute(out),
             title=title,
-            data=absolute(data) if data else self._data,
+            data=data or self._data,
             clips_per_split=clips_per_split,
             notes=[f"Not finished, so without scores: {', '.join(self.unfinished)}."] if self.unfinished else [],
             next_steps=self._next_steps,
@@ -222,21 +269,10 @@ def result_of(comparison: Comparison) -> ComparisonResult:
     return comparison._result
 
 
-def load_comparison(*paths: PathLike, predict_by: str | None = None, measure_by: str | None = None) -> Comparison:
-    """Compare the finished runs of one or more comparison directories and run directories.
-
-    Args:
-        paths: The directories.
-        predict_by: Predictor of models with several heads: fused, best-head, mean or stack. Default: that of the runs.
-        measure_by: Metric, if clips have one label: accuracy, balanced-accuracy or f1. Default: that of the runs.
-    """
-    if not paths:
-        raise InputError("no run given; name at least one run directory or comparison directory")
-    require_one_of("predict_by", predict_by or FUSED, (FUSED, BEST_HEAD, MEAN, STACK))
-    directories = [absolute(path) for path in paths]
-    runs = [run for directory in directories for run in read_runs(directory, predict_by, measure_by)]
-    unfinished = [name for directory in directories for name in unfinished_runs(directory)]
-    result = compare_runs(name_by_settings(runs))
-    if unfinished:  # The next step is to finish them.
-        return Comparison(result, path=directories[0], unfinished=unfinished)
-    return Comparison(result, path=directories[0], advise=partial(with_next_comparison, out=directories[0]))
+def read_stored_table(directory: str) -> dict[str, Any]:
+    """Return ``table.json`` of a comparison, for what no run stores. The runs can be compared without it."""
+    try:
+        return read_optional(f"{directory}/{TABLE_FILE}")
+    except InputError as error:
+        logger.warning(f"warning: the baseline and the notes on a search are unknown: {error}")
+        return {}

@@ -4,9 +4,9 @@ import logging
 import os
 from collections.abc import Callable, Mapping, Sequence
 from contextlib import closing
-from dataclasses import replace
+from dataclasses import dataclass, replace
 from functools import cache
-from typing import Any, Literal
+from typing import TYPE_CHECKING, Any, Literal
 
 import pyarrow as pa
 
@@ -17,11 +17,13 @@ from gblend.config import ComputeConfig
 from gblend.data.choose_window import Views
 from gblend.errors import InputError
 from gblend.methods import find_method
+from gblend.pipelines.media.root import MediaRoot
 from gblend.pipelines.settings import is_clip_table
 from gblend.results.text_format import aligned, decimal
 from gblend.runs.evaluation import evaluate_ensemble
 from gblend.runs.evaluation_files import SplitScores, clip_scores_path, evaluation_path
 from gblend.runs.finished_runs import FinishedRun
+from gblend.runs.hidden_modalities import unscored_notes
 from gblend.runs.identity.dataset_location import find_dataset, is_dataset_of
 from gblend.runs.trained_network import ensemble_members
 from gblend.schemas import SPLITS
@@ -37,6 +39,9 @@ from gblend.storage.paths import absolute
 from gblend.storage.patterns import expand_pattern
 from gblend.training.mixed_precision import Precision
 from gblend.workers.evaluate_run import EvaluationTask, Evaluator
+
+if TYPE_CHECKING:
+    import gblend.api.manifest
 
 logger = logging.getLogger(__name__)
 
@@ -84,6 +89,16 @@ class Evaluation(Tabular):
         )
 
 
+@dataclass(frozen=True, kw_only=True, slots=True)
+class LabelledFiles:
+    """All clips of a folder or a table."""
+
+    manifest: "gblend.api.manifest.Manifest"
+    media: MediaRoot
+    key: str
+    """Tells these files and labels from others."""
+
+
 def are_labelled_files(data: Any) -> bool:
     """Return whether ``data`` is a folder of media files or a table, and not a dataset directory.
 
@@ -100,6 +115,16 @@ def are_labelled_files(data: Any) -> bool:
         return True
     shards = [f"{split}/{name}" for split in SPLITS for name in store.directories(split)[:1]]
     return store.info(LEDGER_FILE) is None and all(store.info(f"{shard}/{CLIPS_FILE}") is None for shard in shards)
+
+
+def refuse_file_options(
+    *, videos: object, groups: str, follow_links: bool, frame_rate: float | None, images: bool = True
+) -> None:
+    """Raise `InputError` if the evaluation of a dataset has an option for labelled files."""
+    if frame_rate is not None:
+        raise InputError("--frame-rate needs a --data that names labelled folders of frames")
+    if videos or groups or follow_links or not images:
+        raise InputError("--videos, --groups, --follow-links and --no-images need a --data that names labelled files")
 
 
 def device_for_files(compute: ComputeConfig | None, *, missing: str, without: Sequence[str]) -> Literal["cpu", "cuda"]:
@@ -134,9 +159,12 @@ def evaluate_dataset(
     dataset = data.rpartition("/")[2] if is_other else ""
     out = choose_output(out, evaluation_path(task.run, task.split, task.views, dataset=dataset, without=task.without))
     if is_other and (others := [name for name in read_dataset_info(data).splits if name != task.split]):
-        logger.info(f"{data} has clips in {' and '.join(others)}, too; --split chooses them")
+        evaluator.log_once(logging.INFO, f"{data} has clips in {' and '.join(others)}, too; --split chooses them")
     task = replace(task, data=data, clips_out=clip_scores_path(out))
     scores = evaluator.evaluate(task, resources(data), storage=out.rpartition("/")[0])
+    for note in unscored_notes(scores):
+        logger.warning(note)
+        scores = replace(scores, notes=(*scores.notes, note))
     if out:
         write_json(out, to_json(scores))
     return Evaluation(scores, path=out)
@@ -153,24 +181,43 @@ def evaluate_runs(
 ) -> None:
     """Evaluate runs on their own dataset, one after another, and then join the predictions for their ensembles."""
     paths = {run.directory: evaluation_path(run.directory, split, views) for run in runs}
-    ensembles = {run.directory: ensemble_members(run) for run in runs if find_method(run.result.method).is_ensemble}
-    for run in runs:  # Before the first evaluation, which may take an hour.
-        require_writable_file(paths[run.directory])
-        if data and not is_dataset_of(run.directory, run.config, data):
-            raise InputError(f"{data} is not the dataset of {run.directory}; evaluate single runs on other datasets")
-        if absent := [member for member in ensembles.get(run.directory, {}).values() if member not in paths]:
-            raise InputError(f"{run.directory} joins {absent[0]}, which is not among the runs; add it")
-    resources = resources_by_dataset(compute)
+    members, resources = ensembles_among(runs), resources_by_dataset(compute)
     with closing(Evaluator()) as evaluator:
-        for number, run in enumerate(sorted(runs, key=lambda run: run.directory in ensembles), 1):
-            logger.info(f"[{number}/{len(runs)}] evaluating {run.name}")
-            out = paths[run.directory]
-            if run.directory in ensembles:
-                members = {name: paths[member] for name, member in ensembles[run.directory].items()}
-                write_json(out, to_json(evaluate_ensemble(run, members, clips_out=clip_scores_path(out))))
-            else:
-                task = EvaluationTask(run=run.directory, data=data, split=split, views=views, precision=precision)
-                evaluate_dataset(run, task, resources, evaluator, out=out)
+
+        def score(run: FinishedRun, out: str) -> None:
+            task = EvaluationTask(run=run.directory, data=data, split=split, views=views, precision=precision)
+            evaluate_dataset(run, task, resources, evaluator, out=out)
+
+        evaluate_each(runs, score, paths=paths, members=members)
+
+
+def ensembles_among(runs: Sequence[FinishedRun]) -> dict[str, dict[str, str]]:
+    """Return the `ensemble_members` of the ensembles, by run directory. They must be among the runs."""
+    ensembles = {run.directory: ensemble_members(run) for run in runs if find_method(run.result.method).is_ensemble}
+    for ensemble, members in ensembles.items():
+        if absent := sorted({*members.values()} - {run.directory for run in runs}):
+            raise InputError(f"{ensemble} joins {absent[0]}, which is not among the runs; add it")
+    return ensembles
+
+
+def evaluate_each(
+    runs: Sequence[FinishedRun],
+    score: Callable[[FinishedRun, str], None],
+    *,
+    paths: Mapping[str, str],
+    members: Mapping[str, Mapping[str, str]],
+) -> None:
+    """Let ``score`` write the JSON file of each model, and join these for the ensembles. Keys are run directories."""
+    for path in paths.values():  # Before the first evaluation, which may take an hour.
+        require_writable_file(path)
+    for number, run in enumerate(sorted(runs, key=lambda run: run.directory in members), 1):
+        logger.info(f"[{number}/{len(runs)}] evaluating {run.name}")
+        out = paths[run.directory]
+        if run.directory in members:
+            files = {name: paths[member] for name, member in members[run.directory].items()}
+            write_json(out, to_json(evaluate_ensemble(run, files, clips_out=clip_scores_path(out))))
+        else:
+            score(run, out)
 
 
 def score_table(scores: Mapping[str, HeadScore]) -> str:

@@ -1,5 +1,6 @@
 """`FileEvaluation`: the score of a run on labelled files, which are predicted as `gblend predict` does it."""
 
+import copy
 import logging
 import os
 from collections import Counter
@@ -12,11 +13,12 @@ import numpy as np
 import pyarrow as pa
 
 from gblend.api.auto_dataset import read_source
+from gblend.api.evaluation import LabelledFiles
 from gblend.api.manifest import Manifest
 from gblend.api.prediction_inputs import open_inputs
 from gblend.api.prediction_jobs import predict_inputs
 from gblend.api.tabular import Tabular
-from gblend.automl.clip_review import clip_shower, judge, review_table, to_csv
+from gblend.automl.clip_review import clip_shower, judge, review_table
 from gblend.automl.folds import UnseenClips
 from gblend.automl.score import model_scores
 from gblend.config import TrainConfig
@@ -41,12 +43,14 @@ from gblend.pipelines.sources.user_sources import DRAWN_SPLIT
 from gblend.process.logs import RESULT
 from gblend.report.model_report import ModelReport, task_details
 from gblend.report.previews import FRAME_PX, FRAMES, Previews
+from gblend.results.export import to_csv
 from gblend.results.model_score import ModelScore, ScoreWarning
 from gblend.results.text_format import capitalize, decimal
 from gblend.runs.evaluation_files import evaluation_path
-from gblend.runs.finished_runs import read_run
+from gblend.runs.finished_runs import FinishedRun, read_run
+from gblend.runs.fold_clips import clips_of_fold
 from gblend.runs.identity.leaks import FileLeaks, file_leaks
-from gblend.runs.identity.seen_clips import ScoredClips, tensor_keys
+from gblend.runs.identity.seen_clips import ScoredClips, label_texts, tensor_keys
 from gblend.runs.identity.youtube_origins import segment_origins
 from gblend.runs.model_notes import notes_on_model
 from gblend.runs.trained_network import TrainedNetwork
@@ -106,13 +110,24 @@ class FileEvaluation(Tabular):
         return "\n\n".join(map(str, self.expected)) + (files if self.path else "")
 
 
-def list_files(source: Any, media: MediaRoot, *, groups: str, split: str) -> Manifest:
-    """Return the clips of ``split`` if the files define it.
-
-    Without a test split, return val, or else all clips.
-    """
+def list_files(source: Any, media: MediaRoot, *, groups: str) -> LabelledFiles:
+    """Return all clips of a folder or a table."""
     manifest, _ = read_source(source, media, groups=groups, val=0.0)
-    table = manifest.table
+    return LabelledFiles(manifest=manifest, media=media, key=_key_of(manifest))
+
+
+def choose_files(listed: Manifest, run: FinishedRun, *, split: str) -> tuple[Manifest, str]:
+    """Return the clips to score, and a note if the run's fold should have chosen them and cannot.
+
+    These are the clips of ``split`` in the run's fold, if the files have the ids of its dataset. Otherwise, they are
+    those of ``split`` if the files define it. Without a test split, they are val, or else all clips.
+    """
+    manifest, table = copy.copy(listed), listed.table
+    of_fold = clips_of_fold(run, table, manifest.tasks, split=split, source="--data")
+    if of_fold.clip_ids:
+        logger.info(f"the files are clips of the run's dataset, so {split} of its fold {run.result.fold} is scored")
+        manifest.table = table.filter(pa.array([clip in of_fold.clip_ids for clip in table["clip_id"].to_pylist()]))
+        return manifest, ""
     given = {*table["split"].unique().to_pylist()} - {*DrawnSplits.of(table.schema).splits}
     split = "val" if split == "test" and given == {"train", "val"} else split
     if split in given and len(given) > 1:
@@ -122,7 +137,7 @@ def list_files(source: Any, media: MediaRoot, *, groups: str, split: str) -> Man
         manifest.table = table.filter(pc.equal(table["split"], split))
     elif split not in given and split != "test":
         raise InputError(f"--split {split}: the files have no such split; leave it out")
-    return manifest
+    return manifest, of_fold.note
 
 
 def default_path(run: str, source: Any, manifest: Manifest, *, split: str, views: Views) -> str:
@@ -131,9 +146,104 @@ def default_path(run: str, source: Any, manifest: Manifest, *, split: str, views
     The path depends on the files and their labels.
     """
     name = absolute(source).rpartition("/")[2] if isinstance(source, str | os.PathLike) else "table"
+    return evaluation_path(run, split, views, dataset=f"{name}-{_key_of(manifest)[:6]}")
+
+
+def _key_of(manifest: Manifest) -> str:
     labels = [_names(manifest.table, task) for task in manifest.tasks]
-    digest = fingerprint_of([manifest.videos, manifest.table["clip_id"].to_pylist(), labels])
-    return evaluation_path(run, split, views, dataset=f"{name}-{digest[:6]}")
+    return fingerprint_of([manifest.videos, manifest.table["clip_id"].to_pylist(), labels])
+
+
+@dataclass(frozen=True, kw_only=True, slots=True)
+class PredictedFiles:
+    """What a model predicts for the clips of a manifest, and what limits a score on them."""
+
+    manifest: Manifest
+    trained: TrainedNetwork
+    given: dict[str, Task]
+    """The manifest's task for each task key of the model."""
+    labels: dict[str, pa.Array]
+    """By task key, as the model's class indices."""
+    sources: Sequence[Source]
+    predictions: Sequence[Prediction]
+    leaks: FileLeaks
+
+    @property
+    def errors(self) -> list[str]:
+        """The error of each clip; empty for one with a prediction."""
+        return [each.error or "" for each in self.predictions]
+
+    @property
+    def why_no_score(self) -> str:
+        """The message if no clip can be scored."""
+        return f"none of the {len(self.errors)} clips has a known label and a prediction; {max(self.errors)}".rstrip(
+            "; "
+        )
+
+    @property
+    def notes(self) -> list[str]:
+        """Notes on the model, and on damaged clips."""
+        trained = self.trained
+        notes = [*filter(None, [trained.result.unfinished]), *trained.precision_notes]
+        notes += notes_on_model([read_run(trained.directory)], scored=[trained.result])
+        if damaged := [each.file for each in self.predictions if "damaged" in each.note_kinds]:
+            notes.append(
+                f"{len(damaged)} clips are damaged, and only their readable part is scored: {shorten(damaged)}"
+            )
+        return notes
+
+    @property
+    def unread_note(self) -> str:
+        """A note on audio that the model does not read, which the prediction has logged; may be empty."""
+        unread = sum("unread-audio" in each.note_kinds for each in self.predictions)
+        return f"In {unread} clips, {unread_audio_text(self.trained)}." if unread else ""
+
+    def left_out_warnings(self, key: str) -> list[ScoreWarning]:
+        """Return the warnings on the clips and labels that the score of a task leaves out."""
+        task = self.trained.inputs.by_key[key]
+        return [
+            *_class_warnings(self.manifest.table, self.given[key], task),
+            *_failure_warnings(self.manifest, self.errors),
+        ]
+
+    def outputs(self, heads: tuple[str, ...]) -> dict[str, HeadOutputs]:
+        """Return the outputs of some heads or predictors by task key. They count wherever they predict."""
+        outputs = {}
+        for key, task in self.trained.inputs.by_key.items():
+            absent, values = np.full(len(task.classes), np.nan), label_values(self.labels[key], task)
+            names = [head_name(key, head) for head in heads]
+            by_head = np.array([[each.outputs.get(name, absent) for each in self.predictions] for name in names])
+            outputs[key] = HeadOutputs(
+                heads=heads,
+                log_probs=np.log(np.nan_to_num(by_head, nan=1.0).clip(min=1e-30)),
+                counted=~np.isnan(by_head[..., 0]),
+                labels=values > 0 if task.kind == "multi" else values,
+                positions=np.arange(len(self.predictions)),
+            )
+        return outputs
+
+
+def predict_labelled(
+    manifest: Manifest, media: MediaRoot, model: LoadedModel, job: DecodeJob, *, views: Views
+) -> PredictedFiles:
+    """Predict the clips of a manifest, and compare them with those that the model has seen."""
+    trained = model.trained
+    tasks = trained.inputs.by_key
+    given = dict(zip(tasks, matching_tasks(manifest.tasks, trained.inputs.tasks, manifest.videos), strict=True))
+    labels = {key: _known_labels(manifest.table, given[key], task) for key, task in tasks.items()}
+    media = media.of_manifest(manifest.videos)
+    inputs = open_inputs(manifest, trained, media, limits=job.limits)
+    predictions = [*predict_inputs(inputs, model, job, views)]
+    clips = replace(_identify_clips(manifest, media, job), labels=label_texts(labels, tasks))
+    return PredictedFiles(
+        manifest=manifest,
+        trained=trained,
+        given=given,
+        labels=labels,
+        sources=[*(inputs.sources or ())],
+        predictions=predictions,
+        leaks=file_leaks(trained.directory, clips),
+    )
 
 
 def evaluate_files(
@@ -146,42 +256,32 @@ def evaluate_files(
     views: Views,
     out: str,
     images: bool,
+    fold_note: str,
 ) -> FileEvaluation:
-    """Predict and score the clips of a manifest, and write the files of `FileEvaluation` unless ``out`` is empty."""
+    """Predict and score the clips of a manifest, and write the files of `FileEvaluation` unless ``out`` is empty.
+
+    ``fold_note`` is that of `choose_files`.
+    """
     trained = model.trained
     table = manifest.table
     tasks = trained.inputs.by_key
-    matched = matching_tasks(manifest.tasks, trained.inputs.tasks, manifest.videos)
-    given = dict(zip(tasks, matched, strict=True))
-    media = media.of_manifest(manifest.videos)
-    inputs = open_inputs(manifest, trained, media, limits=job.limits)
-    predictions = [*predict_inputs(inputs, model, job, views)]
-    unseen = _unseen_clips(table, given, predictions, trained)
-    errors = [each.error or "" for each in predictions]
-    leaks = file_leaks(trained.directory, _identify_clips(manifest, media, job))
+    predicted = predict_labelled(manifest, media, model, job, views=views)
+    unseen, notes = _unseen_clips(predicted), predicted.notes
+    leaks = replace(predicted.leaks, doubts=(*filter(None, [fold_note]), *predicted.leaks.doubts))
     is_known = leaks.is_seen
-    notes = [*filter(None, [trained.result.unfinished]), *trained.precision_notes]
-    notes += notes_on_model([read_run(trained.directory)], scored=[trained.result])
-    if damaged := [each.file for each in predictions if "damaged" in each.note_kinds]:
-        notes.append(f"{len(damaged)} clips are damaged, and only their readable part is scored: {shorten(damaged)}")
 
     score = partial(model_scores, config=config, tasks=tasks)
     only_new = {key: replace(each, counted=each.counted & ~is_known) for key, each in unseen.outputs.items()}
     of_new = {each.task: each for each in score(replace(unseen, outputs=only_new))} if is_known.any() else {}
     expected = []
     for each in score(unseen):
-        warnings = (
-            *_trained_on_warnings(leaks, of_new.get(each.task)),
-            *_class_warnings(table, given[each.task], tasks[each.task]),
-            *_failure_warnings(manifest, errors),
-        )
+        warnings = (*_trained_on_warnings(leaks, of_new.get(each.task)), *predicted.left_out_warnings(each.task))
         expected.append(replace(each, warnings=(*warnings, *each.warnings)))
     if not expected:
-        raise JobError(f"none of the {len(table)} clips has a known label and a prediction; {max(errors)}".rstrip("; "))
+        raise JobError(predicted.why_no_score)
     for note in notes:
         logger.warning(note)
-    if unread := sum("unread-audio" in each.note_kinds for each in predictions):  # The prediction has logged it.
-        notes.append(f"In {unread} clips, {unread_audio_text(trained)}.")
+    notes += filter(None, [predicted.unread_note])
     for text in dict.fromkeys(warning.text for each in expected for warning in each.warnings):
         logging.getLogger(RESULT).warning(text)
 
@@ -191,11 +291,11 @@ def evaluate_files(
     evaluation = FileEvaluation(
         scores=dict(unseen.head_scores()[trained.result.primary].metrics),
         expected=tuple(expected),
-        clips=pa.table(columns | {"trained_on": is_known, "error": errors}),
+        clips=pa.table(columns | {"trained_on": is_known, "error": predicted.errors}),
         path=out,
     )
     if out:
-        sources = {each.clip_id: each for each in inputs.sources or () if not each.is_tensors}
+        sources = {each.clip_id: each for each in predicted.sources if not each.is_tensors}
         previews = Previews(lambda clip_id: _read_preview(sources.get(clip_id), model, job), PREVIEW)
         show = clip_shower(table, previews if images else None, videos=manifest.videos, page=evaluation.report)
         details = task_details(judged, show, method=trained.result.method)
@@ -207,25 +307,16 @@ def evaluate_files(
     return evaluation
 
 
-def _unseen_clips(
-    table: pa.Table, given: dict[str, Task], predictions: Sequence[Prediction], trained: TrainedNetwork
-) -> UnseenClips:
-    tasks, outputs = trained.inputs.by_key, {}
+def _unseen_clips(predicted: PredictedFiles) -> UnseenClips:
+    table, trained, labels = predicted.manifest.table, predicted.trained, predicted.labels
     ids, groups, uris = (TextColumn(table[name].to_pylist()) for name in ("clip_id", "group", "uri"))
-    labels = {key: _known_labels(table, given[key], task) for key, task in tasks.items()}
-    rows, found = np.arange(len(table)), {branch_of(name) for each in predictions for name in each.outputs}
+    found = {branch_of(name) for each in predicted.predictions for name in each.outputs}
     modalities = [name for name in trained.model.modalities if name in found and len(trained.model.modalities) > 1]
-    heads = (trained.result.primary, *modalities)
-    for key, task in tasks.items():
-        absent, values = np.full(len(task.classes), np.nan), label_values(labels[key], task)
-        by_head = np.array([[each.outputs.get(head_name(key, head), absent) for each in predictions] for head in heads])
-        outputs[key] = HeadOutputs(
-            heads=heads,
-            log_probs=np.log(np.nan_to_num(by_head, nan=1.0).clip(min=1e-30)),
-            counted=~np.isnan(by_head[..., 0]) & labels[key].is_valid().to_numpy(zero_copy_only=False),
-            labels=values > 0 if task.kind == "multi" else values,
-            positions=rows,
-        )
+    outputs = {
+        key: replace(task, counted=task.counted & labels[key].is_valid().to_numpy(zero_copy_only=False))
+        for key, task in predicted.outputs((trained.result.primary, *modalities)).items()
+    }
+    rows = np.arange(len(table))
     index = ClipIndex(clip_ids=ids, groups=groups, labels=labels, present={}, shards=uris, rows=rows, uris=uris)
     return UnseenClips(index=index, outputs=outputs, source="files")
 

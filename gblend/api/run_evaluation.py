@@ -11,6 +11,7 @@ from gblend.api.evaluation import (
     are_labelled_files,
     device_for_files,
     evaluate_dataset,
+    refuse_file_options,
     resources_by_dataset,
 )
 from gblend.api.prediction_inputs import media_root
@@ -18,7 +19,6 @@ from gblend.api.run_models import RunModels
 from gblend.api.settings.gpus import require_device
 from gblend.config import ComputeConfig
 from gblend.data.choose_window import Crops, Views
-from gblend.errors import InputError
 from gblend.inference.file_prediction import LIMITS, decode_job
 from gblend.inference.loaded_model import LoadedModel
 from gblend.schemas.checks import require_one_of
@@ -59,7 +59,8 @@ class EvaluationMixin(RunModels):
 
         Args:
             data: A dataset with the same features, or a folder or table of labelled files as for `gblend.auto`.
-                Classes are matched by name. Default: the dataset that the run was trained on.
+                Classes are matched by name. Default: the dataset that the run was trained on. If they have the clip
+                ids of that dataset, a run of one fold is scored on the clips of its fold.
             split: The split to score. Of files without a test split, val is scored, or else all.
             views: Windows per clip, spread evenly in time. 1 is the central window, as in training.
             crops: Crops per window: ``centre``, or ``three`` along the longer side of the frame.
@@ -82,23 +83,22 @@ class EvaluationMixin(RunModels):
         windows = Views(windows_in_time=views, crops=crops)
         out = absolute(out) if out else ""
         if are_labelled_files(data):
-            from gblend.api.file_evaluation import default_path, evaluate_files, list_files
+            from gblend.api.file_evaluation import choose_files, default_path, evaluate_files, list_files
 
             device = device_for_files(compute, missing=missing, without=without)
             require_device(device, may_be_remote=False)
             media = media_root(videos, follow_links=follow_links, frame_rate=frame_rate)
-            files = list_files(data, media, groups=groups, split=split)
+            files, note = choose_files(list_files(data, media, groups=groups).manifest, self._finished, split=split)
             out = choose_output(out, default_path(self.path, data, files, split=split, views=windows))
             model = LoadedModel(replace(self._read_model("", precision), predicts_alone=True), device=device)
             job = decode_job(model.trained, limits=LIMITS)
             with closing(model):
-                return evaluate_files(files, media, model, job, self.config, views=windows, out=out, images=images)
-        if frame_rate is not None:
-            raise InputError("--frame-rate needs a --data that names labelled folders of frames")
-        if videos or groups or follow_links or not images:
-            raise InputError(
-                "--videos, --groups, --follow-links and --no-images need a --data that names labelled files"
-            )
+                return evaluate_files(
+                    files, media, model, job, self.config, views=windows, out=out, images=images, fold_note=note
+                )
+        refuse_file_options(
+            videos=videos, groups=groups, follow_links=follow_links, frame_rate=frame_rate, images=images
+        )
         data = absolute(data) if data else ""
         without = (without,) if isinstance(without, str) else tuple(without)
         task = EvaluationTask(

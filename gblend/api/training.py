@@ -8,8 +8,9 @@ from functools import partial
 from numbers import Integral
 from typing import Literal, SupportsIndex, overload
 
-from gblend.api.comparison import Comparison
+from gblend.api.comparison import Comparison, read_stored_table
 from gblend.api.run import Run
+from gblend.api.search_notes import search_notes
 from gblend.api.settings.gpus import with_gpu_resources
 from gblend.api.settings.method_choice import method_to_fit, methods_to_compare
 from gblend.api.settings.resolve import Schedule, resolve_compute, resolve_settings, warn_of_late_changes
@@ -27,7 +28,8 @@ from gblend.recipes import Recipe, stored_recipe
 from gblend.report.commands import next_commands
 from gblend.report.freshness import import_figures, update_report
 from gblend.report.next_comparison import with_next_comparison
-from gblend.results.comparison import compare_runs
+from gblend.results.baseline import find_baseline
+from gblend.results.comparison import SEARCH_NOTES, compare_runs
 from gblend.results.run_notes import divergence, has_diverged, require_useful
 from gblend.results.text_format import join_words
 from gblend.runs.finished_runs import keep_choices, read_run, run_names
@@ -170,7 +172,7 @@ def fit(
         if not plan.pending:  # Otherwise the workers have logged it.
             keep_choices(finished, config.measure_by)
             logger.info(result_text(finished.result))
-        comparison = compare_runs([finished])
+        comparison = compare_runs([finished], search_notes=search_notes(schedule, [finished], config, data=data))
         update_report(comparison, out=f"{out}/{REPORT_FILE}", title=f"{name} on {data}", data=data, next_steps=[])
     if callback:
         callback.after_run(finished)
@@ -208,6 +210,7 @@ def compare(
     schedule: Schedule | None = None,
     init: PathLike | None = None,
     compute: ComputeConfig | None = None,
+    baseline: MethodLike | None = None,
     dry_run: Literal[False] = False,
 ) -> Comparison: ...
 @overload
@@ -222,6 +225,7 @@ def compare(
     schedule: Schedule | None = None,
     init: PathLike | None = None,
     compute: ComputeConfig | None = None,
+    baseline: MethodLike | None = None,
     dry_run: Literal[True],
 ) -> TrainingEstimate: ...
 @overload
@@ -236,6 +240,7 @@ def compare(
     schedule: Schedule | None = None,
     init: PathLike | None = None,
     compute: ComputeConfig | None = None,
+    baseline: MethodLike | None = None,
     dry_run: bool,
 ) -> Comparison | TrainingEstimate: ...
 def compare(
@@ -249,6 +254,7 @@ def compare(
     schedule: Schedule | None = None,
     init: PathLike | None = None,
     compute: ComputeConfig | None = None,
+    baseline: MethodLike | None = None,
     dry_run: bool = False,
 ) -> Comparison | TrainingEstimate:
     """Train every method with every seed, and compare them. The same call keeps finished runs and resumes the others.
@@ -256,7 +262,7 @@ def compare(
     Args:
         data: A `Dataset`, or its directory.
         config: A recipe, such as ``gblend.recipes.small_cpu()`` or its name.
-        out: Comparison directory, for ``report.html``, ``table.json`` and ``runs/``. All nodes must share this storage.
+        out: Comparison directory, for ``report.html``, tables and ``runs/``. All nodes must share this storage.
         methods: Names, such as ``"offline"``, and custom methods. Runs that they build on are added, and on feature
             vectors ``linear``. Default: the unimodal methods, ``naive``, ``equal``, ``offline``, the ensembles, and the
             method of the schedule. A name may have settings of its own: ``"naive(learning_rate=0.01)"``.
@@ -268,6 +274,8 @@ def compare(
             function. Of a `TrainConfig`, it replaces the settings that equal the built-in recipe.
         init: A `Run` or `SearchResult` to start from, or its directory (`TrainConfig.init`).
         compute: Workers and their resources. Default: one process on the CPU for each run, on all cores.
+        baseline: The method to which the table shows paired differences, in place of ``naive``. It changes neither
+            the runs nor the verdict.
         dry_run: Only try a few steps of every phase on the real workers, and return a `TrainingEstimate`.
     """
     if seeds is None:
@@ -278,7 +286,7 @@ def compare(
     chosen = partial(
         train_comparison, methods=methods, seeds=run_seeds, folds=folds, schedule=schedule, init=init, compute=compute
     )
-    return chosen(data, config, out=out, save=Comparison.save, dry_run=dry_run)
+    return chosen(data, config, out=out, save=Comparison.save, baseline=baseline, dry_run=dry_run)
 
 
 def train_comparison(
@@ -293,6 +301,7 @@ def train_comparison(
     schedule: Schedule | None = None,
     init: PathLike | None = None,
     compute: ComputeConfig | None = None,
+    baseline: MethodLike | None = None,
     dry_run: bool = False,
 ) -> Comparison | TrainingEstimate:
     """Do the work of `compare`. ``save`` writes the result; `auto` has a report of its own."""
@@ -342,6 +351,7 @@ def train_comparison(
             )
         if not all(plan.splits for plan in plans):
             raise InputError(f"no clip of val or test in {data} has a label to compare by; `gblend train` needs none")
+        row = find_baseline(baseline, [run.spec.method for plan in plans for run in plan.runs])
         warn_of_unused_settings(resolved, plans)
         if not run_names(out):
             warn_of_late_changes(config, resolved.schedule, resolved.methods)
@@ -350,7 +360,13 @@ def train_comparison(
             return _dry_run(plans, compute, out, started_s=started_s)
         _train(plans, compute, out)
         runs = [read_run(run.directory, config.predict_by, config.measure_by) for plan in plans for run in plan.runs]
-        comparison = Comparison(compare_runs(runs, data=data), path=out, data=data, commands=commands, advise=advise)
+        # A later command may add methods to tuned runs without naming the schedule.
+        has_earlier = sum(plan.pending for plan in plans) < len(runs)
+        earlier = read_stored_table(out).get(SEARCH_NOTES, ()) if has_earlier else ()
+        result = compare_runs(
+            runs, data=data, baseline=row, search_notes=search_notes(schedule, runs, config, data=data) or earlier
+        )
+        comparison = Comparison(result, path=out, data=data, commands=commands, advise=advise)
         save(comparison, out)
     trained = [run for run in runs if run.history]
     if trained and all(map(has_diverged, trained)):

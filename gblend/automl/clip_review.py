@@ -8,7 +8,6 @@ import numpy as np
 import pyarrow as pa
 
 from gblend.automl.folds import UnseenClips
-from gblend.pipelines.annotations.csv_cells import format_csv
 from gblend.pipelines.annotations.labels import LABEL_SEPARATOR, NO_CLASS
 from gblend.pipelines.sources.user_sources import DRAWN_SPLIT
 from gblend.report.links import link_to_clip
@@ -91,9 +90,3 @@ def _predictions(judged: JudgedClips) -> dict[str, list[Any]]:
 
 def _cells(labels: Sequence[Sequence[str] | None]) -> list[str | None]:
     return [None if names is None else LABEL_SEPARATOR.join(names) or NO_CLASS for names in labels]
-
-
-def to_csv(table: pa.Table) -> bytes:
-    """Return a table as CSV. Spreadsheets need a byte order mark to read other letters than ASCII."""
-    text = format_csv([table.column_names, *zip(*(column.to_pylist() for column in table.columns), strict=True)])
-    return text.encode("utf-8" if text.isascii() else "utf-8-sig")

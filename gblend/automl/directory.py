@@ -13,6 +13,7 @@ from gblend.data.run_data import RunData
 from gblend.errors import shorten
 from gblend.methods import RunSpec
 from gblend.methods.planning import default_methods
+from gblend.results.export import CSV_FILE, is_exported
 from gblend.runs.identity.leaks import FORMER_FILE
 from gblend.runs.identity.run_files import OtherRunsError
 from gblend.schemas.run import FIGURE_FILE, RUN_FILES, TABLE_FILE
@@ -83,6 +84,8 @@ def discard_outdated(root: str, clips: RunData, config: TrainConfig, *, is_rewri
     delete_own(f"{root}/{FOLDS}", FOLD_FILE)
     for name in (TABLE_FILE, FIGURE_FILE):
         delete(f"{root}/{name}")
+    if is_exported(f"{root}/{CSV_FILE}"):
+        delete(f"{root}/{CSV_FILE}")
     return update_settings(root, clips=now, short_epochs=True, optional_audio=True, seeds=(0,))
 
 

@@ -4,7 +4,7 @@ import re
 import shlex
 from collections.abc import Sequence
 
-from gblend.automl.clip_review import clip_shower, judge, review_table, to_csv
+from gblend.automl.clip_review import clip_shower, judge, review_table
 from gblend.automl.corrections import write_held_out
 from gblend.automl.directory import HELD_OUT_FILE
 from gblend.automl.folds import UnseenClips
@@ -21,6 +21,7 @@ from gblend.pipelines.annotations.user_table import LIST_AS_TEXT
 from gblend.pipelines.manifest_report import ManifestReport
 from gblend.report.model_report import ModelReport, task_details
 from gblend.report.previews import Previews
+from gblend.results.export import to_csv
 from gblend.results.model_score import ModelScore
 from gblend.results.text_format import capitalize
 from gblend.schemas import Task

@@ -13,8 +13,9 @@ from gblend.process.invocation import current_invocation
 from gblend.report.commands import compute_of, next_commands, train_commands
 from gblend.report.defaults import CLIPS_PER_SPLIT, TITLE
 from gblend.report.model_report import ModelReport
+from gblend.report.page import Page
 from gblend.report.run_mistakes import load_mistakes
-from gblend.report.run_report import write_report
+from gblend.report.run_report import render_report
 from gblend.report.sample_clips import load_predictions, load_samples, predicting_run
 from gblend.results.class_coverage import class_coverage_notes
 from gblend.results.comparison import ComparisonResult
@@ -30,7 +31,6 @@ from gblend.storage.files import exists
 def report_on(
     comparison: ComparisonResult,
     *,
-    out: str,
     title: str = TITLE,
     data: str = "",
     clips_per_split: int = CLIPS_PER_SPLIT,
@@ -39,8 +39,8 @@ def report_on(
     model: ModelReport | None = None,
     checksum: str = "",
     unfinished: Sequence[str] = (),
-) -> str:
-    """Find the data, sample clips and commands of a comparison, write its page, and return the path.
+) -> Page:
+    """Find the data, sample clips and commands of a comparison, and return its page.
 
     `gblend.Comparison.write_report` explains most arguments. ``next_steps`` are the commands to continue with. None
     takes the commands of the recommended run. ``checksum`` is for `gblend.report.freshness`.
@@ -81,9 +81,8 @@ def report_on(
             mistakes = load_mistakes(runs[0], path, split=comparison.table.split)
         except (ValueError, OSError) as error:
             notes.append(f"The clips of the mistakes are left out: {error}.")
-    return write_report(
+    return render_report(
         comparison,
-        out=out,
         title=title,
         samples=samples,
         predictions=predictions,

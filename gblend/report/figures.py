@@ -16,8 +16,10 @@ from gblend.methods import Naive, label_of_row, method_of_row, modality_of_row
 from gblend.report.page import PAPER, Figure, head_ink, panel
 from gblend.results.method_runs import (
     LossCurve,
+    RunGroup,
     SuperEpochEstimate,
     estimated_groups,
+    estimated_super_epochs,
     group_runs,
     loss_curves,
     loss_unit,
@@ -27,13 +29,16 @@ from gblend.results.method_runs import (
 )
 from gblend.results.text_format import decimal, head_order, join_words
 from gblend.runs.finished_runs import FinishedRun
-from gblend.schemas.heads import FUSED, branches_of
+from gblend.schemas.heads import FUSED, branch_of, branches_of, task_key_of
 
 PANEL_PX = (300, 220)
 """Width and height of a panel."""
 
 PAIR_PX = (400, 230)
 """Width and height of a panel in figures with two panels per method, which stand side by side on a wide page."""
+
+SAME_WEIGHT = 1e-5
+"""Loss weights that differ by less only differ by the rounding of their means over an epoch."""
 
 
 def all_heads(runs: Sequence[FinishedRun]) -> tuple[str, ...]:
@@ -144,7 +149,10 @@ def _gap_text(runs: Sequence[FinishedRun], task: str) -> str:
 
 
 def weights_figure(runs: Sequence[FinishedRun], *, size_px: tuple[int, int] = PANEL_PX) -> Figure:
-    """Draw the mean loss weights as stacked bars, one per super-epoch and as wide as it is long."""
+    """Draw the mean loss weights of the methods that estimate or change them.
+
+    Estimated weights sum to 1. They are stacked bars, one per super-epoch and as wide as it is long. Others are lines.
+    """
     heads = all_heads(runs)
     panels = []
     for index, (group, periods) in enumerate(estimated_groups(runs)):
@@ -177,9 +185,47 @@ def weights_figure(runs: Sequence[FinishedRun], *, size_px: tuple[int, int] = PA
             drawn.axes.set(xlim=(0, max(last_epoch, 1)), ylim=(0, 1))
             drawn.axes.set(xlabel="epoch", ylabel="loss weight", title=group.title)
         panels.append(drawn.svg)
+    captions = [_weights_caption(runs)] if panels else []
+    changing = [group for group in group_runs(runs) if _changes_weights(group)]
+    for group in changing:
+        panels.append(_weight_lines(group, f"weights{len(panels)}", heads=heads, size_px=size_px))
+    if changing:
+        captions.append("Lines are the mean weight of each head's loss over the steps of an epoch.")
     if not panels:
-        return Figure(missing="No run estimated loss weights. The methods probe-free, offline and online do.")
-    return Figure(panels=tuple(panels), caption=_weights_caption(runs))
+        return Figure(
+            missing="No run estimated loss weights, or changed its own. The methods probe-free, offline and online do."
+        )
+    return Figure(panels=tuple(panels), caption=" ".join(captions))
+
+
+def _weights_by_epoch(run: FinishedRun, task: str) -> dict[str, dict[int, float]]:
+    """Return the loss weights of a task's heads. Epoch 0 has no step."""
+    heads = dict.fromkeys(head for each in run.history[1:] for head in each.weights if task_key_of(head) == task)
+    return {
+        head: {each.epoch: each.weights[head] for each in run.history[1:] if head in each.weights} for head in heads
+    }
+
+
+def _changes_weights(group: RunGroup) -> bool:
+    """Whether a method changes its weights during a run, without estimates."""
+    curves = [curve for run in group.runs for curve in _weights_by_epoch(run, group.task).values()]
+    changes = any(max(curve.values()) - min(curve.values()) > SAME_WEIGHT for curve in curves)
+    return changes and not estimated_super_epochs(group.runs, group.task)
+
+
+def _weight_lines(group: RunGroup, name: str, *, heads: tuple[str, ...], size_px: tuple[int, int]) -> str:
+    of_runs = [_weights_by_epoch(run, group.task) for run in group.runs]
+    with panel(name, f"{group.title}: loss weight of every head by epoch", heads=heads, size_px=size_px) as drawn:
+        for head in dict.fromkeys(head for of_run in of_runs for head in of_run if branch_of(head) in heads):
+            curves, color = [of_run[head] for of_run in of_runs if head in of_run], head_ink(branch_of(head), heads)
+            for curve in curves if len(curves) > 1 else ():
+                drawn.axes.plot([*curve], [*curve.values()], color=color, alpha=0.3, linewidth=0.8)
+            epochs = sorted(set.intersection(*map(set, curves)))  # Runs may have stopped early.
+            means = np.mean([[curve[epoch] for epoch in epochs] for curve in curves], axis=0)
+            drawn.axes.plot(epochs, means, color=color, linewidth=1.8)
+        drawn.axes.xaxis.set_major_locator(MaxNLocator(6, integer=True))
+        drawn.axes.set(ylim=(0, None), xlabel="epoch", ylabel="loss weight", title=group.title)
+    return drawn.svg
 
 
 def _weights_caption(runs: Sequence[FinishedRun]) -> str:

@@ -22,7 +22,7 @@ def update_report(
     if not (exists(out) and checksum.encode() in read_bytes(out)):
         from gblend.report.comparison_report import report_on
 
-        report_on(comparison, out=out, title=title, data=data, next_steps=next_steps, checksum=checksum)
+        report_on(comparison, title=title, data=data, next_steps=next_steps, checksum=checksum).write(out)
 
 
 def import_figures() -> None:

@@ -259,11 +259,46 @@ def figure_section(
     )
 
 
-def write_page(out: str, template: str, *, names: tuple[str, ...], **values: Any) -> str:
-    """Fill a template and write the page to a path or fsspec URL. Return this path.
+@dataclass(frozen=True, kw_only=True, slots=True)
+class ShownFigure:
+    """A figure of a page, with what it needs in a file of its own."""
 
-    The position of a head or method in ``names`` decides its color.
-    """
+    name: str
+    """Unique on the page, and fit for the name of a file."""
+    section: Section
+    colors: Mapping[str, str]
+    """The light color of each name in the legend."""
+    has_lines: bool
+    """Whether solid lines are holdout clips, and dashed ones training clips."""
+
+
+@dataclass(frozen=True, kw_only=True, slots=True)
+class Page:
+    """A filled template."""
+
+    html: str
+    names: tuple[str, ...]
+    """The heads or methods, in the order of their colors."""
+    figures: tuple[ShownFigure, ...]
+
+    def write(self, out: str) -> str:
+        """Write the page to a path or fsspec URL, and return this path."""
+        write_bytes(out, self.html.encode())
+        return out
+
+
+def render_page(template: str, *, names: tuple[str, ...], **values: Any) -> Page:
+    """Fill a template. The position of a head or method in ``names`` decides its color."""
+    figures: list[ShownFigure] = []
+    palette = [light for light, _ in head_colors(names).values()]
+
+    def record_figure(name: str, section: Section, has_lines: bool = False) -> str:
+        """Templates call this, because only they know which figures they show."""
+        if section.panels:
+            colors = {each: palette[index] for each, index in section.legend}
+            figures.append(ShownFigure(name=name, section=section, colors=colors, has_lines=has_lines))
+        return ""
+
     environment = jinja2.Environment(
         autoescape=True,
         undefined=jinja2.StrictUndefined,
@@ -274,9 +309,19 @@ def write_page(out: str, template: str, *, names: tuple[str, ...], **values: Any
         ),
     )
     environment.filters |= {"code": with_code, "with_menu": with_menu}
-    palettes = tuple(Markup(palette_css(names, dark=dark)) for dark in (False, True))
-    write_bytes(out, environment.get_template(template).render(palettes=palettes, **values).encode())
-    return out
+    environment.globals |= {"record_figure": record_figure}
+    html = environment.get_template(template).render(palettes=palettes_of(names), **values)
+    return Page(html=html, names=names, figures=tuple(figures))
+
+
+def palettes_of(names: tuple[str, ...]) -> tuple[Markup, ...]:
+    """Return `palette_css` for a light page, and for a dark one."""
+    return tuple(Markup(palette_css(names, dark=dark)) for dark in (False, True))
+
+
+def write_page(out: str, template: str, *, names: tuple[str, ...], **values: Any) -> str:
+    """Fill a template and write the page to a path or fsspec URL. Return this path."""
+    return render_page(template, names=names, **values).write(out)
 
 
 def with_menu(content: str) -> Markup:

@@ -127,26 +127,9 @@ def _score_panel(
 
 
 def _weights(run: FinishedRun) -> Section:
-    """Plot estimated loss weights as a comparison does, and other weights by epoch.
-
-    Constant weights get a sentence.
-    """
-    title, heads, epochs = "Loss weights over time", all_heads([run]), run.history[1:]
-    if run.estimates:
-        return figure_section(title, weights_figure([run], size_px=PAIR_PX), legend=heads, layout="panels wide")
-    texts = {", ".join(f"{head} {decimal(weight, 2)}" for head, weight in each.weights.items()) for each in epochs}
-    if len(texts) == 1:
-        return figure_section(title, Figure(missing=f"The weights are the same in all epochs: {texts.pop()}."))
-    panels = [_weights_panel(run, task, f"weights{number}", heads) for number, task in enumerate(task_keys([run]))]
-    figure = Figure(panels=tuple(panels), caption="Mean weight of each head's loss over the steps of an epoch.")
-    return figure_section(title, figure, legend=heads, layout="panels wide")
-
-
-def _weights_panel(run: FinishedRun, task: str, name: str, heads: tuple[str, ...]) -> str:
-    with panel(name, "loss weight of every head by epoch", heads=heads, size_px=PAIR_PX) as drawn:
-        for head in (head for head in run.result.heads if task_key_of(head) == task):
-            weights = {each.epoch: each.weights[head] for each in run.history if head in each.weights}
-            drawn.axes.plot([*weights], [*weights.values()], color=head_ink(branch_of(head), heads))
-        drawn.axes.xaxis.set_major_locator(MaxNLocator(6, integer=True))
-        drawn.axes.set(ylim=(0, None), xlabel="epoch", ylabel="loss weight", title=task)
-    return drawn.svg
+    """Plot the loss weights as a comparison does. Constant weights get a sentence."""
+    figure = weights_figure([run], size_px=PAIR_PX)
+    if not figure.panels:
+        weights = ", ".join(f"{head} {decimal(weight, 2)}" for head, weight in run.history[-1].weights.items())
+        figure = Figure(missing=f"The weights are the same in all epochs: {weights}.")
+    return figure_section("Loss weights over time", figure, legend=all_heads([run]), layout="panels wide")

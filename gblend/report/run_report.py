@@ -1,4 +1,4 @@
-"""Writes the HTML report about finished runs.
+"""Renders the HTML report about finished runs.
 
 All its findings are computed in `gblend.results`.
 """
@@ -18,7 +18,7 @@ from gblend.report.figures import all_heads, loss_figure, weights_figure
 from gblend.report.flow_colour import flow_image, flow_scale_px, flow_wheel
 from gblend.report.model_report import ModelReport
 from gblend.report.ogr_figure import ogr_figure
-from gblend.report.page import Section, figure_section, setting_texts, settings, write_page
+from gblend.report.page import Figure, Page, Section, figure_section, render_page, setting_texts, settings
 from gblend.report.run_mistakes import TaskMistakes
 from gblend.report.run_overview import run_advice, run_overview
 from gblend.report.sample_clips import SampleClip, SamplePredictions, animation, logmel_svg, right_counts
@@ -44,17 +44,16 @@ from gblend.runs.finished_runs import FinishedRun
 from gblend.runs.stack_notes import factor_notes
 from gblend.runs.trained_network import stored_inputs
 from gblend.runs.upgrades import UNRECORDED
-from gblend.schemas.heads import tasks_by_key
+from gblend.schemas.heads import FUSED, tasks_by_key
 from gblend.scoring.head_metrics import ACCURACY, TOP5, metric_text
 
 RUN_FIGURES = ("confusion", "epochs", "ogr")
 """The figures of a comparison that also tell something about a single run, beyond its overview."""
 
 
-def write_report(
+def render_report(
     comparison: ComparisonResult,
     *,
-    out: str,
     title: str,
     samples: Sequence[SampleClip] = (),
     predictions: SamplePredictions | None = None,
@@ -66,8 +65,8 @@ def write_report(
     model: ModelReport | None = None,
     checksum: str = "",
     unfinished: Sequence[str] = (),
-) -> str:
-    """Write the report to a path or fsspec URL, and return this path.
+) -> Page:
+    """Return the report.
 
     Without samples, predictions or a summary of the dataset, the page lacks their sections. ``command`` has the
     commands that train the runs and write the page, shown at its end. ``next_steps`` train and use the recommended
@@ -82,8 +81,8 @@ def write_report(
     steps = step_views([run.directory for run in runs if run.directory and not model], unfinished, names=table.heads)
     is_run = len(runs) == 1 and model is None
     figures = _figures(comparison, dataset_summary, keys=RUN_FIGURES if is_run else None)
-    return write_page(
-        out,
+    headline = Figure(panels=tuple(filter(None, [advice_figure(advice, table)])), caption=advice_caption(table))
+    return render_page(
         "run.html.jinja" if is_run else "report.html.jinja",
         overview=run_overview(comparison) if is_run else None,
         mistakes=mistakes,
@@ -93,8 +92,7 @@ def write_report(
         subtitle=_subtitle(comparison, dataset_summary),
         notes=notes,
         advice=run_advice(comparison) if is_run else advice,
-        figure=Markup(advice_figure(advice, table)),
-        figure_caption=advice_caption(table),
+        figure=figure_section(f"{table.split} {table.metric_label}", headline),
         verdict_columns=verdict_columns(table, comparison.predictors[0]) if len(table.rows) > 1 else [],
         verdict_labels=[label_of_row(row.method) for row in table.rows],
         verdict_caption=verdict_caption(table, advice.guess),
@@ -157,6 +155,7 @@ def _column_groups(table: ComparisonTable) -> list[list[tuple[str, list[Column]]
     columns = comparison_columns(table)
     main = [
         ("", columns["score"]),
+        ("", columns["predictor"] if table.joint_predictor != FUSED or table.predictor_notes else []),
         ("difference of the fused or only heads", columns["differences"]),
         ("cost of one run", columns["cost"]),
         ("", [] if same_seeds(table) else columns["repeats"]),
@@ -216,11 +215,11 @@ def _figures(
 
 def _subtitle(comparison: ComparisonResult, summary: DatasetCounts | None) -> str:
     runs, table = comparison.runs, comparison.table
-    methods, seeds = len(table.rows), sorted({run.result.seed for run in runs})
+    methods = len(table.rows)
     epochs = sorted({run.result.epochs for run in runs})
     parts = [
         *([] if len(runs) == 1 else ["1 method" if methods == 1 else f"{methods} methods"]),
-        f"seed {seeds[0]}" if len(seeds) == 1 else seeds_text(len(seeds), "fold" if table.repeat == "fold" else "seed"),
+        _repeats_text(runs),
         f"{epochs[0]} epochs" if len(epochs) == 1 else f"{epochs[0]} to {epochs[-1]} epochs",
     ]
     if table.clips:
@@ -230,6 +229,20 @@ def _subtitle(comparison: ComparisonResult, summary: DatasetCounts | None) -> st
         name = f"{task.name}: " if summary is not None and len(summary.tasks) > 1 else ""
         parts.append(f"{name}{classes} classes{'' if task.kind == 'single' else ', several labels per clip'}")
     return " · ".join(parts)
+
+
+def _repeats_text(runs: Sequence[FinishedRun]) -> str:
+    """Count seeds and folds. Each fold has seeds of its own, so the seeds of all runs would count the folds, too."""
+    by_fold: dict[str, set[int]] = {}
+    for run in runs:
+        by_fold.setdefault(run.result.fold, set()).add(run.result.seed)
+    fewest, most = min(map(len, by_fold.values())), max(map(len, by_fold.values()))
+    if len(by_fold) == 1:
+        return f"seed {runs[0].result.seed}" if most == 1 else seeds_text(most)
+    folds = seeds_text(len(by_fold), "fold")
+    if most == 1:
+        return folds
+    return f"{f'{fewest} to ' if fewest < most else ''}{most} seeds on each of {folds}"
 
 
 def _sample_view(sample: SampleClip, index: int, predictions: SamplePredictions | None) -> dict[str, Any]:

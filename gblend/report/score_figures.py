@@ -26,13 +26,13 @@ def advice_figure(advice: Advice, table: ComparisonTable) -> str:
         return ""
     metric = f"{table.split} {table.metric_label}"
     described = ", ".join(f"{label_of_row(row.method)} {decimal(row.plain_score)}" for row in rows)
-    reference = table.control(table.reference)
+    reference = table.reference_row
     highest = 0.0
     with panel("headline", f"{metric}: {described}", heads=(), size_px=(WIDTH_PX, 60 + ROW_PX * len(rows))) as drawn:
         axes = drawn.axes
         for y, row in enumerate(rows):
             color, weight = (INK, "bold") if row.method == advice.method else (MUTED, "normal")
-            difference = row.differences.get(table.reference)
+            difference = table.shown_difference(row)
             noise = 0.0
             # On other clips, the distance between two dots is not their difference.
             if difference and reference and table.clips_of(row) == table.clips_of(reference):
@@ -60,7 +60,7 @@ def advice_figure(advice: Advice, table: ComparisonTable) -> str:
 def advice_caption(table: ComparisonTable) -> str:
     """Explain the lines of the figure."""
     text = "Scores of the fused or only head."
-    if (reference := table.control(table.reference)) is None:
+    if (reference := table.reference_row) is None:
         return text
     return f"{text} Bars are 95 % intervals of the difference to {label_of_row(reference.method)}, the solid line."
 

@@ -5,8 +5,9 @@ from dataclasses import replace
 from functools import partial
 from typing import Any
 
+from gblend.report.figure_files import write_figures
 from gblend.report.figures import all_heads, weights_figure
-from gblend.report.page import Figure, figure_section, settings, versions, write_page
+from gblend.report.page import Figure, figure_section, render_page, settings, versions
 from gblend.report.trial_figures import (
     cost_figure,
     curves_figure,
@@ -49,10 +50,12 @@ FINAL_COLUMNS: tuple[Group, ...] = ("heads", "metrics", "differences", "cost", "
 WEIGHTS = "Loss weights of the winning trial, after each estimate."
 
 
-def write_search_report(directory: str, *, out: str, title: str = "", final: FinalResult | None = None) -> str:
+def write_search_report(
+    directory: str, *, out: str, title: str = "", final: FinalResult | None = None, figures: str = ""
+) -> str:
     """Write the report of a search from its files, also while it runs, and return its path.
 
-    ``final`` is its final comparison, if the caller has computed it already.
+    ``final`` is its final comparison, if the caller has computed it already. ``figures`` is a directory for SVG files.
     """
     trials, config = load_trials(directory), read_object(f"{directory}/{SEARCH_FILE}")
     selection, notes = read_selection(directory, trials), search_notes(trials, planned_trials(directory))
@@ -76,6 +79,7 @@ def write_search_report(directory: str, *, out: str, title: str = "", final: Fin
         config={**config, **({"final_seeds": final.tables[0].rows[0].seeds} if final and final.has_new_seeds else {})},
         command=about.get("command", ""),
         notes=notes,
+        figures=figures,
         further_costs={
             "race": trained_branch_epochs(f"{directory}/{RACE_DIRECTORY}"),
             "final comparison": trained_branch_epochs(f"{directory}/{FINAL_DIRECTORY}"),
@@ -97,6 +101,7 @@ def write_search_page(
     command: str,
     notes: Sequence[str] = (),
     further_costs: Mapping[str, float] | None = None,
+    figures: str = "",
 ) -> str:
     """Write the report and return its path.
 
@@ -109,8 +114,7 @@ def write_search_page(
     names = (*heads, *methods)
     weights = Figure(missing="No trial was finished.") if best_run is None else weights_figure([best_run])
     section = partial(figure_section, names=names, legend=methods if len(methods) > 1 else (), layout="panels wide")
-    return write_page(
-        out,
+    page = render_page(
         "search.html.jinja",
         names=names,
         title=title,
@@ -150,6 +154,8 @@ def write_search_page(
         versions=versions(),
         command=command,
     )
+    write_figures(page, figures)
+    return page.write(out)
 
 
 def _final_table(final: FinalResult) -> dict[str, Any]:

@@ -9,8 +9,9 @@ import numpy as np
 from matplotlib.ticker import EngFormatter, MaxNLocator
 
 from gblend.process.durations import duration_text
+from gblend.report.figure_files import write_figures
 from gblend.report.figures import PANEL_PX
-from gblend.report.page import MUTED, Figure, Section, figure_section, head_ink, panel, write_page
+from gblend.report.page import MUTED, Figure, Section, figure_section, head_ink, panel, render_page
 from gblend.results.text_format import head_order
 from gblend.runs.step_log import read_steps
 from gblend.schemas.heads import branch_of, branches_of
@@ -83,7 +84,9 @@ def step_figure(records: Sequence[StepRecord], *, name: str, heads: tuple[str, .
     return Figure(panels=tuple(panels), caption=caption, note=note)
 
 
-def write_progress_report(unfinished: Sequence[str], *, out: str, title: str) -> str:
+def write_progress_report(unfinished: Sequence[str], *, out: str, title: str, figures: str = "") -> str:
     """Write a page about work that has no scores yet, and return its path."""
     steps = step_views((), unfinished)
-    return write_page(out, "progress.html.jinja", names=steps.names, title=title, steps=steps)
+    page = render_page("progress.html.jinja", names=steps.names, title=title, steps=steps)
+    write_figures(page, figures)
+    return page.write(out)

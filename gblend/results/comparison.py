@@ -14,6 +14,7 @@ from gblend.methods import label_of_row
 from gblend.methods.average import Average
 from gblend.methods.names import variant_legend
 from gblend.results.advice import NEXT_COMPARISON_TITLE, Advice, advise
+from gblend.results.baseline import with_baseline
 from gblend.results.comparison_table import comparison_tables
 from gblend.results.differences import Differences
 from gblend.results.predictor_scores import PredictorRow, left_without, predictor_rows
@@ -24,6 +25,7 @@ from gblend.results.table_columns import columns_to_text, table_to_text, verdict
 from gblend.results.text_format import LOG_COLUMNS, wrap_name, wrapped
 from gblend.results.views import ViewScores, with_evaluations
 from gblend.runs.finished_runs import FinishedRun
+from gblend.runs.noisy_weights import noise_rule_notes
 from gblend.schemas.heads import branch_of, task_key_of
 from gblend.schemas.run import OUTPUTS_FILE, HeadScore, RunResult, ScoresBySplit
 from gblend.scoring.compared_by import change_scores
@@ -32,6 +34,9 @@ from gblend.scoring.head_metrics import ACCURACY, BALANCED_ACCURACY, F1
 from gblend.scoring.head_outputs import HeadOutputs, load_outputs
 from gblend.storage.documents import to_json
 from gblend.storage.files import exists
+
+SEARCH_NOTES = "search_notes"
+"""Key in ``table.json``, from which later reports take these notes."""
 
 
 @dataclass(frozen=True, kw_only=True, slots=True)
@@ -51,6 +56,8 @@ class ComparisonResult:
     """Scores by the number of windows per clip; empty if no run was evaluated with more than the central one."""
     lacks_groups: bool = False
     """Whether the groups of the clips were not found, as after the dataset has moved."""
+    search_notes: tuple[str, ...] = ()
+    """Those of the `notes` that say that a search has chosen the settings on scored clips. No run stores them."""
 
     @property
     def table(self) -> ComparisonTable:
@@ -102,6 +109,7 @@ class ComparisonResult:
         return {
             **main,
             "notes": list(self.notes),
+            **({SEARCH_NOTES: list(self.search_notes)} if self.search_notes else {}),
             **({"views": [to_json(each) for each in self.views]} if self.views else {}),
             **({"by_task": {values["task"]: values for values in by_task}} if by_task else {}),
         }
@@ -120,13 +128,20 @@ def next_steps_title(commands: Sequence[str]) -> str:
     return "To train this model for use, and to try it:" if len(commands) > 1 else "To try this model:"
 
 
-def compare_runs(runs: Sequence[FinishedRun], *, data: str = "") -> ComparisonResult:
-    """Compare finished runs, or describe a single one. Their dataset is ``data``, or else the one that they name."""
+def compare_runs(
+    runs: Sequence[FinishedRun], *, data: str = "", baseline: str = "", search_notes: Sequence[str] = ()
+) -> ComparisonResult:
+    """Compare finished runs, or describe a single one. Their dataset is ``data``, or else the one that they name.
+
+    ``baseline`` is the name of a row (`gblend.results.baseline`).
+    """
     evaluated = with_evaluations(runs)
     results = without_empty_folds(evaluated.results)
     stored = StoredPredictions(runs, windows=evaluated.views, data=data)
     with stored.reading() as read:
-        tables = comparison_tables(results, finished=runs, differences=Differences(read))
+        differences = Differences(read)
+        tables = comparison_tables(results, finished=runs, differences=differences)
+        tables = tuple(with_baseline(table, results, baseline, differences) for table in tables)
     tables = tuple(replace(table, windows=evaluated.views) for table in tables)
     val_guess = guess_of(runs, replace(tables[0], split="val")) if len(tables[0].rows) > 1 else None
     advice = advise(tables[0], guess_of(runs, tables[0]), val_guess=val_guess)
@@ -134,6 +149,7 @@ def compare_runs(runs: Sequence[FinishedRun], *, data: str = "") -> ComparisonRe
     if data or len(runs) > 1:  # A single run is described by its own files, unless its dataset is given.
         data_notes += stored.fold_notes(tables[0].split, {table.task: table.metric for table in tables})
         data_notes += stored.notes(tables[0].split)
+    rule_notes = noise_rule_notes(runs) if data or len(runs) > 1 else []
     trained = [run for run in runs if run.history]
     if trained and all(map(has_diverged, trained)):  # More clips would not help.
         useless = f"No model is of any use: {divergence(trained[0])}."
@@ -153,7 +169,8 @@ def compare_runs(runs: Sequence[FinishedRun], *, data: str = "") -> ComparisonRe
         tables=tables,
         predictors=tuple(predictor_rows(results, table) for table in tables),
         advice=advice,
-        notes=tuple(dict.fromkeys([*notes_on(runs), *evaluated.notes, *data_notes])),
+        notes=tuple(dict.fromkeys([*search_notes, *notes_on(runs), *rule_notes, *evaluated.notes, *data_notes])),
+        search_notes=tuple(search_notes),
         lacks_groups=bool(stored.why_no_groups),
         views=evaluated.side_by_side,
     )

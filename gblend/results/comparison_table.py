@@ -71,7 +71,7 @@ def comparison_table(
             f"the runs are scored by different predictors ({', '.join(predictors)}); choose one with --predict-by"
         )
     tasks = _task_names(results)
-    results = with_same_metric([_with_scores_of(task, result) for result in results])
+    results = with_same_metric([with_scores_of(task, result) for result in results])
     runs = _by_method(results)
     split = "test" if any("test" in result.scores for result in results) else "val"
     metric = metric_of(results, split)
@@ -132,6 +132,7 @@ def _method_row(
         differences={name: gain for name, gain in gains.items() if gain is not None},
         val_difference=val_difference,
         plain_score=_mean(scores_by(plain_predictor, of_method, split=split)),
+        plain_val_score=_mean(scores_by(plain_predictor, of_method, split="val")),
         training=training,
         branch_epochs=spread(run.branch_epochs for run in of_method).mean,
         borrowed_epochs=spread(run.borrowed_epochs for run in of_method).mean,
@@ -197,7 +198,7 @@ def _task_names(results: Sequence[RunResult]) -> tuple[str, ...]:
     return tuple(task for task in heads_by_task(head for result in results for head in result.heads) if task)
 
 
-def _with_scores_of(task: str, result: RunResult) -> RunResult:
+def with_scores_of(task: str, result: RunResult) -> RunResult:
     """Keep the scores of one task only, by branch, and add that of the primary predictor."""
     scores = {split: select_task(heads, task) for split, heads in result.scores.items()}
     for split, by_branch in scores.items():

@@ -122,6 +122,8 @@ class ModelScore:
     def meaning(self) -> str:
         """What kind of new data the score stands for, and how it was measured."""
         clips = f"{self.clips} clips{f' of {self.groups} groups' if self.groups else ''}"
+        if self.source == "files" and any(each.kind in ("trained-on", "perhaps-trained-on") for each in self.warnings):
+            return f"It comes from {clips}, some of which may not be new to the model."
         if self.source == "files":
             return f"It stands for new data like these {clips}."
         if self.source == "test":

@@ -7,7 +7,6 @@ from contextlib import contextmanager
 
 import numpy as np
 
-from gblend.data.annotations import DRAWN_FOLDS, with_annotations
 from gblend.data.choose_window import CENTRAL, Views
 from gblend.data.clip_index import ClipIndex, resolve_modalities
 from gblend.data.fold_notes import fold_notes, rare_class_notes
@@ -17,9 +16,9 @@ from gblend.process.progress import progress
 from gblend.results.differences import ClipPredictions, Scoring
 from gblend.runs.evaluation_files import SplitScores, clip_scores_path, evaluation_path
 from gblend.runs.finished_runs import FinishedRun
+from gblend.runs.fold_clips import as_trained
 from gblend.runs.identity.dataset_location import find_dataset
 from gblend.runs.identity.run_files import ANNOTATIONS_FILE
-from gblend.schemas import DatasetInfo
 from gblend.schemas.heads import heads_by_task, tasks_by_key
 from gblend.schemas.run import OUTPUTS_FILE, RunResult
 from gblend.scoring.block_metrics import TaskScores
@@ -46,6 +45,7 @@ class StoredPredictions:
         data: str = "",
         evaluations: Mapping[tuple[str, str], str] | None = None,
         clips: Mapping[str, ClipIndex] | None = None,
+        groups: Mapping[str, str] | None = None,
     ) -> None:
         """Read nothing yet.
 
@@ -55,9 +55,11 @@ class StoredPredictions:
             data: The dataset of the runs, if it has moved.
             evaluations: By run directory and split, the JSON file of an evaluation that lies outside the run.
             clips: By split, the clips of all runs, if the caller has them. A dataset does not list a holdout set.
+            groups: By clip id, the groups of the clips of ``evaluations``, if these are not from the runs' dataset.
         """
         self._evaluations = evaluations or {}
         self._clips = clips or {}
+        self._groups = groups
         self._runs = {(run.result.method, run.result.fold, run.result.seed): run for run in runs}
         self._windows = windows or {}
         self._data = data
@@ -93,14 +95,15 @@ class StoredPredictions:
         except InputError as error:
             self._why_no_predictions = self._why_no_predictions or str(error)
             return None
-        index = self.clips_of(run, scoring.split)
-        if index is not None and not _has_clips(index, outputs, clip_ids):
-            self.why_no_groups = f"the dataset of {run.name} now has other clips or labels"
-            index = None
+        group_of = self._groups if (run.directory, scoring.split) in self._evaluations else None
+        if group_of is None and (index := self.clips_of(run, scoring.split)) is not None:
+            if _has_clips(index, outputs, clip_ids):
+                clip_ids = clip_ids or list(index.clip_ids)
+                group_of = dict(zip(index.clip_ids, index.groups, strict=True))
+            else:
+                self.why_no_groups = f"the dataset of {run.name} now has other clips or labels"
         groups = None
-        if index is not None:
-            clip_ids = clip_ids or list(index.clip_ids)
-            group_of = dict(zip(index.clip_ids, index.groups, strict=True))
+        if group_of is not None:
             groups = _codes(group_of.get(clip, clip) for clip in clip_ids)
         elif not clip_ids:  # Runs with the same labels in the same order have the same clips.
             labels = next(iter(outputs.values())).labels
@@ -146,7 +149,7 @@ class StoredPredictions:
         run = next(iter(by_fold.values()))
         data = self._data or find_dataset(run.directory, run.config)
         info = read_dataset_info(data)
-        info = _as_trained(run, data, info)
+        info = as_trained(run, data, info)
         by_class = {key: task for key, task in tasks_by_key(info.tasks).items() if metrics.get(key) != ACCURACY}
         # Runs of earlier releases have not stored all `fold_notes`.
         notes = fold_notes(data, info, run.result.fold, recipe=run.config.get("base_recipe", ""))
@@ -203,19 +206,6 @@ def has_clips_of_run(run: FinishedRun, evaluation: SplitScores) -> bool:
     return index is None or {stored.clip_ids[row] for row in rows.tolist()} <= set(index.clip_ids)
 
 
-def _as_trained(run: FinishedRun, data: str, info: DatasetInfo) -> DatasetInfo:
-    """Return the dataset with a run's annotations, or with today's if ``--on-change redo`` has replaced those.
-
-    `_has_clips` then tells whether a split is still the same. Drawn folds depend on all clips, and so are not.
-    """
-    try:
-        return with_annotations(data, info, run.config.get(ANNOTATIONS_FILE) or info.annotations)
-    except InputError:
-        if DRAWN_FOLDS.fullmatch(run.result.fold.partition("=")[0]):
-            raise InputError(f"{data} has changed since the folds were drawn") from None
-        return info
-
-
 def _clip_settings(run: FinishedRun) -> tuple[str, ...]:
     """Return the settings that decide the clips of a run's splits."""
     names = ("data", ANNOTATIONS_FILE, "modalities", "missing")
@@ -226,7 +216,7 @@ def _open_clips(run: FinishedRun, split: str, data: str) -> ClipIndex:
     """Open a split as the run did, with the annotations of that time."""
     info = read_dataset_info(data)
     modalities = resolve_modalities(info, tuple(run.config.get("modalities") or ()))
-    info = _as_trained(run, data, info)
+    info = as_trained(run, data, info)
     missing = run.config.get("missing", "drop")
     return open_split(data, info, split, modalities, missing=missing, unlabelled="allow", fold=run.result.fold).clips
 

@@ -24,6 +24,9 @@ NAIVE, EQUAL, BEST_SINGLE = Naive().name, Equal().name, "best single"
 BASELINES = (NAIVE, EQUAL, BEST_SINGLE)
 """Every method is compared with these. ``best single`` is the best unimodal model."""
 
+MIXED = "fused or stack"
+"""Stands for the predictor of means over both (`MethodRow.is_mixed`)."""
+
 
 @dataclass(frozen=True, kw_only=True, slots=True)
 class MethodRow:
@@ -45,6 +48,8 @@ class MethodRow:
     """To the table's ``best_on_val``, by the primary predictors. None for it, and if the method cannot be chosen."""
     plain_score: float
     """Mean score of the fused or only head on the table's split, or NaN."""
+    plain_val_score: float = math.nan
+    """The same on val."""
     training: TrainingSummary
     branch_epochs: float
     """Training epochs of all models, with those of probes and borrowed runs, without those of refitted heads."""
@@ -62,11 +67,18 @@ class MethodRow:
     """Seeds that are scored by ``stack`` in place of the fused head, because its loss weight was always 0."""
     gain_over_unimodal: Difference | None = None
     """Of a joint model that can be recommended: its primary predictor minus the best unimodal model."""
+    baseline_difference: Difference | None = None
+    """To the table's ``baseline``, like `differences`."""
 
     @property
     def is_mixed(self) -> bool:
         """Whether its primary score is a mean over different predictors."""
         return 0 < len(self.stacked_seeds) < len(self.seeds)
+
+    @property
+    def predictor(self) -> str:
+        """What its primary scores come from."""
+        return MIXED if self.is_mixed else self.primary
 
     @property
     def val_score(self) -> float:
@@ -109,6 +121,8 @@ class ComparisonTable:
     """Number of folds that were test splits; 0 if the dataset decides the splits."""
     windows: dict[str, Views] = field(default_factory=dict)
     """By split, the windows of a clip whose probabilities were averaged. Empty for features of whole clips."""
+    baseline: str = ""
+    """The method that the user wants the differences to; empty if none was named."""
 
     @property
     def best_single(self) -> str | None:
@@ -117,8 +131,17 @@ class ComparisonTable:
 
     @property
     def reference(self) -> str:
-        """The baseline of the differences beside the verdict; empty if there is none."""
-        return next(iter(self.controls), "")
+        """The name of what the differences beside the verdict are to: `baseline`, or a control. May be empty."""
+        return self.baseline or next(iter(self.controls), "")
+
+    @property
+    def reference_row(self) -> MethodRow | None:
+        """The row of the `reference`."""
+        return self.row(self.baseline) if self.baseline else self.control(self.reference)
+
+    def shown_difference(self, row: MethodRow) -> Difference | None:
+        """Return the difference of a row to the `reference`."""
+        return row.baseline_difference if self.baseline else row.differences.get(self.reference)
 
     @property
     def repeat(self) -> str:

@@ -8,22 +8,21 @@ from collections.abc import Iterable, Sequence
 from dataclasses import dataclass, replace
 from typing import Literal
 
+from gblend.methods.names import short_name
 from gblend.results.differences import Difference
 from gblend.results.noise import Spread
 from gblend.results.predictor_scores import PredictorRow
-from gblend.results.table import BASELINES, ComparisonTable
+from gblend.results.table import BASELINES, MIXED, NAIVE, ComparisonTable
 from gblend.results.text_format import PREDICTOR_NAMES, aligned_within, decimal, wrapped
 from gblend.results.views import ViewScores
 from gblend.schemas.heads import FUSED
 from gblend.schemas.run import STACK
 from gblend.scoring.head_metrics import ACCURACY, BALANCED_ACCURACY, metric_text
 
-Group = Literal["score", "differences", "cost", "heads", "other heads", "metrics", "repeats"]
-"""What columns show: the primary score, differences from baselines, the cost, the score of every head, those of the
-heads that are not primary in every row, further metrics of the primary predictor, or the number of seeds."""
-
-MIXED = "fused or stack"
-"""Title of the column for means over both predictors (`gblend.results.table.MethodRow.is_mixed`)."""
+Group = Literal["score", "predictor", "differences", "cost", "heads", "other heads", "metrics", "repeats"]
+"""What columns show: the primary score and its predictor, differences from baselines, the cost, the score of every
+head, those of the heads that are not primary in every row, further metrics of the primary predictor, or the number of
+seeds."""
 
 TELLING = 0.05
 """Difference from which balanced accuracy is shown beside accuracy on the terminal. Pages always have both."""
@@ -69,8 +68,12 @@ def comparison_columns(table: ComparisonTable, baselines: Sequence[str] = BASELI
     ]
     heads = {head: _column(head, (scores.get(head) for scores in by_head)) for head in (*table.heads, MIXED)}
     differences = {name: [row.differences.get(name) for row in rows] for name in baselines}
+    if table.baseline:
+        others = {name: of for name, of in differences.items() if name not in (NAIVE, table.baseline)}
+        differences = {short_name(table.baseline): [row.baseline_difference for row in rows], **others}
     return {
         "score": [_column(f"{table.split} {table.metric_label}", (table.scores(row).get(row.primary) for row in rows))],
+        "predictor": [_text_column("predictor", (row.predictor for row in rows))],
         "differences": [
             _column(f"vs {name}", of_baseline, signed=True)
             for name, of_baseline in differences.items()
@@ -101,7 +104,7 @@ def verdict_columns(table: ComparisonTable, predictors: Sequence[PredictorRow]) 
     columns = [
         _text_column("train", (decimal(row.training.score) if row.training.clips else "" for row in rows)),
         _text_column(table.split, (decimal(row.plain_score) for row in rows)),
-        _column(f"vs {table.reference}", (row.differences.get(table.reference) for row in rows), signed=True),
+        difference_column(table),
         _number_column(f"with {joining}", (joined.get(row.method, math.nan) for row in rows)),
         _number_column("cost", (row.training.cost for row in rows), 2),
         _text_column("runs at epoch 0", (str(row.training.runs_at_epoch_0 or "") for row in rows)),
@@ -113,6 +116,11 @@ def verdict_columns(table: ComparisonTable, predictors: Sequence[PredictorRow]) 
         if len({cell.text for cell in column.cells} - {""}) > 1:
             columns.append(column)
     return [column for column in columns if column.is_filled]
+
+
+def difference_column(table: ComparisonTable) -> Column:
+    """Return the differences to the table's reference."""
+    return _column(f"vs {short_name(table.reference)}", map(table.shown_difference, table.rows), signed=True)
 
 
 def verdict_caption(table: ComparisonTable, guess: float | None) -> str:
@@ -146,6 +154,7 @@ def table_cells(table: ComparisonTable) -> list[list[str]]:
     """Return the titles of the columns that decide between methods, and then their cells, row by row."""
     metric, every = metric_text(table.metric), comparison_columns(table)
     shown = [
+        *every["predictor"],
         replace(every["score"][0], title=f"{table.split} {metric}"),
         *(
             [_column(f"val {metric}", (row.val.get(row.primary) for row in table.rows))]

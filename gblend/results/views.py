@@ -55,7 +55,7 @@ class EvaluatedRuns:
 def with_evaluations(runs: Sequence[FinishedRun]) -> EvaluatedRuns:
     """Read the evaluations of runs, and let those that all of them have replace their scores."""
     results = [without_diverged_scores(run) for run in runs]
-    if not any(map(_reads_windows, runs)):
+    if not any(map(reads_windows, runs)):
         return EvaluatedRuns(results=results, views={}, side_by_side=(), notes=())
     evaluations, notes = zip(*map(_usable_evaluations, runs), strict=True)
     notes = [note for of_run in notes for note in of_run]
@@ -82,7 +82,7 @@ def with_evaluations(runs: Sequence[FinishedRun]) -> EvaluatedRuns:
     return EvaluatedRuns(results=best, views=views, side_by_side=shown, notes=tuple(notes))
 
 
-def _reads_windows(run: FinishedRun) -> bool:
+def reads_windows(run: FinishedRun) -> bool:
     """Whether the model reads frames or audio. A run without stored settings does not tell."""
     modalities = run.config.get("modalities", ("",))
     return not modalities or any(name in STORED_MODALITIES for name in modalities)

@@ -11,7 +11,7 @@ from typing import Literal
 
 import numpy as np
 
-from gblend.data.annotations import with_annotations
+from gblend.data.annotations import read_annotations, with_annotations
 from gblend.data.choose_window import Views
 from gblend.data.clip_contents import MutedClips, muted_ids, read_contents
 from gblend.data.clip_memory import ClipMemory
@@ -37,16 +37,18 @@ from gblend.networks import distributed
 from gblend.process.durations import PROGRESS_INTERVAL_S, Report, Timer
 from gblend.runs.evaluation_files import SplitScores, clip_scores_path, read_evaluation
 from gblend.runs.finished_runs import FinishedRun, main_prediction, read_run
+from gblend.runs.fold_clips import FoldClips, clips_of_fold, open_clips
+from gblend.runs.hidden_modalities import for_predictors, stand_in_notes
 from gblend.runs.identity.dataset_location import is_dataset_of
 from gblend.runs.identity.leaks import evaluation_leaks
 from gblend.runs.model_notes import notes_on_model
 from gblend.runs.run_scores import scores_of_first_worker
 from gblend.runs.trained_network import TrainedNetwork, load_trained
 from gblend.schemas import DatasetInfo
-from gblend.schemas.heads import tasks_by_key
-from gblend.schemas.run import RunResult
+from gblend.schemas.heads import FUSED, branch_of, tasks_by_key
+from gblend.schemas.run import HeadScore, RunResult
 from gblend.scoring.clip_scores import ClipScores, read_clip_scores, write_clip_scores
-from gblend.scoring.combine_heads import MaskedLogProbs
+from gblend.scoring.combine_heads import COMBINED, MaskedLogProbs
 from gblend.scoring.compared_by import chosen_metric
 from gblend.scoring.head_outputs import HeadOutputs, average_views, join_outputs, split_refit
 from gblend.scoring.predictors import choice_of, score_heads, score_predictors
@@ -72,6 +74,7 @@ class SplitData:
     """Ids of the split's clips that are left out of ``clips``."""
     annotations_file: str
     notes: tuple[str, ...]
+    fold_clips: FoldClips
 
 
 def open_evaluation(
@@ -86,6 +89,7 @@ def open_evaluation(
     annotations_file: str = "",
     without: Collection[str] = (),
     counts_unread_audio: bool = True,
+    fold_clips: FoldClips | None = None,
 ) -> tuple[TrainedNetwork, SplitData]:
     """Load a finished run and open a split for it. Its labels are matched with the run's classes by name.
 
@@ -93,7 +97,8 @@ def open_evaluation(
     lack a modality. ``zero`` keeps them, and each head is scored on the clips that it can predict. ``auto`` selects
     clips as for the run's own scores, or all clips if none has every modality. ``annotations_file`` names former
     labels and splits of the dataset, in place of its present ones. The modalities in ``without`` will be hidden from
-    the model, so they need no notes. ``counts_unread_audio`` may read every shard of the split.
+    the model. ``counts_unread_audio`` may read every shard of the split. Workers get the ``fold_clips`` of the driver,
+    because they may not see the run's own dataset.
     """
     info = read_dataset_info(data)
     if annotations_file:
@@ -103,11 +108,19 @@ def open_evaluation(
     config = trained.config
     require_compatible(info, inputs, data=data)
     require_size(info.features, config.input, inputs.modalities)
-    fold = trained.fold_on(data, info)
+    finished = read_run(trained.directory)
+    is_own = is_dataset_of(trained.directory, finished.config, data)
+    if fold_clips is None and finished.result.fold and info.annotations and not is_own:
+        fold_clips = clips_of_fold(finished, read_annotations(data, info), info.tasks, split=split, source=data)
+    fold_clips = fold_clips or FoldClips(is_known=False)
+    fold = "" if fold_clips.is_known or fold_clips.clip_ids else trained.fold_on(data, info)
     files = ShardFiles.by_checked_ranges(data)
-    stored = open_split(
-        files, info, split, inputs.modalities, missing="zero", unlabelled="keep", fold=fold, tasks=inputs.by_key
-    )
+    if fold_clips.clip_ids:
+        stored = open_clips(files, info, fold_clips.clip_ids, inputs)
+    else:
+        stored = open_split(
+            files, info, split, inputs.modalities, missing="zero", unlabelled="keep", fold=fold, tasks=inputs.by_key
+        )
     muted = muted_ids(read_contents(data, stored.clips)) if inputs.masks_silence else frozenset[str]()
     if muted:
         audio = tuple(name for name, by in inputs.encoders.items() if by.reads in ("waveform", "logmel"))
@@ -133,8 +146,11 @@ def open_evaluation(
     if unlabelled := int((~opened.clips.labelled()).sum()):
         notes += (f"{unlabelled} of {len(opened.clips)} {split} clips have no label: they are predicted, not scored.",)
     notes += (*trained.precision_notes, *_embedding_notes(trained, info, views))
-    notes += _rule_notes(trained, opened.clips.present)
-    finished = read_run(trained.directory)
+    if fold_clips.note and not fold:
+        notes += (fold_clips.note,)
+    if trained.result.kept_epoch == 0:
+        notes += ("The run returned to epoch 0, the fitted heads (--keep-epoch-0 of train).",)
+    notes += tuple(stand_in_notes(trained, opened.clips.present, without))
     notes += tuple(notes_on_model([finished], scored=[trained.result]))
     for key, task in inputs.by_key.items():
         has_clip = np.array(count_classes(opened.clips.labels[key], len(task.classes))) > 0
@@ -161,7 +177,7 @@ def open_evaluation(
         views=views,
     ).with_windows_of(inputs.features)
     notes += info.split_warnings
-    notes += _leak_notes(trained, clips, info, data=data, split=split)
+    notes += _leak_notes(trained, clips, info, data=data, split=split, is_own=is_own)
     if loader is not None:
         feed_from_loader({split: clips}, loader)
     return trained, SplitData(
@@ -173,34 +189,22 @@ def open_evaluation(
         left_out_ids=tuple(each for clips in opened.left_out if clips.reason != "unscored" for each in clips.clip_ids),
         annotations_file=info.annotations,
         notes=notes,
+        fold_clips=fold_clips,
     )
 
 
-def _rule_notes(trained: TrainedNetwork, present: Mapping[str, np.ndarray]) -> tuple[str, ...]:
-    """Return notes on the automatic rules that replace the trained fused head, given the clips with each modality."""
-    notes = []
-    if trained.result.kept_epoch == 0:
-        notes.append("The run returned to epoch 0, the fitted heads (--keep-epoch-0 of train).")
-    for name in trained.model.stand_in_without:
-        if lacking := int((~present[name]).sum()):
-            notes.append(
-                f"On the {lacking} clips without {name}, other heads stand in for the fused head (--stand-in of train)."
-            )
-    return tuple(notes)
-
-
 def _leak_notes(
-    trained: TrainedNetwork, clips: StoredClipDataset, info: DatasetInfo, *, data: str, split: str
+    trained: TrainedNetwork, clips: StoredClipDataset, info: DatasetInfo, *, data: str, split: str, is_own: bool
 ) -> tuple[str, ...]:
     """Return notes that count the clips that the run or its sources have trained on."""
-    settings = read_run(trained.directory).config
     has_same_annotations = trained.annotations_file in ("", info.annotations)
     notes = evaluation_leaks(
         trained.directory,
         clips,
         data=data,
         split=split,
-        has_same_splits=has_same_annotations and is_dataset_of(trained.directory, settings, data),
+        has_same_splits=has_same_annotations and is_own,
+        is_other_dataset=not is_own,
         is_refitted=split in trained.config.blend.refit_splits and find_method(trained.result.method).reads("refit_on"),
     )
     return tuple(notes)
@@ -248,7 +252,16 @@ def evaluate(
     clips = ClipScores(clip_ids=list(index.clip_ids), tasks=data.clips.tasks, labels=index.labels, outputs=of_heads)
     outputs, refitted = clips.labelled(of_heads), clips.labelled(of_refit)
     if clips_out and distributed.rank() == 0:
-        write_clip_scores(clips_out, clips, _main_predictions(trained.result, clips), left_out=data.left_out_ids)
+        main = clips.outputs if trained.result.primary == FUSED else for_predictors(trained, clips.outputs, without)
+        write_clip_scores(clips_out, clips, main_predictions(trained.result, main), left_out=data.left_out_ids)
+
+    def score_ways() -> dict[str, HeadScore]:
+        ways = score_predictors(outputs, trained.choices, refitted) if trained.choices else {}
+        if ways and without:
+            combined = score_predictors(for_predictors(trained, outputs, without), trained.choices)
+            ways |= {name: score for name, score in combined.items() if branch_of(name) in COMBINED}
+        return ways
+
     return SplitScores(
         run=trained.directory,
         method=trained.result.method,
@@ -264,9 +277,7 @@ def evaluate(
         notes=data.notes,
         predict_by=trained.result.primary,
         heads=scores_of_first_worker(lambda: score_heads(outputs), trained.model),
-        ways=scores_of_first_worker(
-            lambda: score_predictors(outputs, trained.choices, refitted) if trained.choices else {}, trained.model
-        ),
+        ways=scores_of_first_worker(score_ways, trained.model),
         annotations_file=data.annotations_file,
     )
 
@@ -278,10 +289,13 @@ def evaluate_ensemble(run: FinishedRun, members: Mapping[str, str], *, clips_out
     assert predictions is not None, "an ensemble has predictors"
     joined = {key: join_outputs({name: each.outputs[key] for name, each in read.items()}) for key in first.tasks}
     clips = replace(first, outputs=joined)
-    write_clip_scores(clips_out, clips, _main_predictions(run.result, clips))
+    write_clip_scores(clips_out, clips, main_predictions(run.result, clips.outputs))
     choices = {key: choice_of(predictions, outputs.heads, key) for key, outputs in joined.items()}
+    evaluations = [*map(read_evaluation, members.values())]
     return replace(
-        read_evaluation(next(iter(members.values()))),
+        evaluations[0],
+        without=tuple(dict.fromkeys(name for each in evaluations for name in each.without)),
+        notes=tuple(dict.fromkeys(note for each in evaluations for note in each.notes)),
         run=run.directory,
         method=run.result.method,
         predict_by=run.result.primary,
@@ -290,8 +304,9 @@ def evaluate_ensemble(run: FinishedRun, members: Mapping[str, str], *, clips_out
     )
 
 
-def _main_predictions(result: RunResult, clips: ClipScores) -> dict[str, MaskedLogProbs]:
-    return {key: main_prediction(result, outputs, task=key) for key, outputs in clips.outputs.items()}
+def main_predictions(result: RunResult, outputs: Mapping[str, HeadOutputs]) -> dict[str, MaskedLogProbs]:
+    """Return the predictions of a run's main predictor, by task key."""
+    return {key: main_prediction(result, of_task, task=key) for key, of_task in outputs.items()}
 
 
 def measure_views(

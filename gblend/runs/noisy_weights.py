@@ -1,13 +1,21 @@
-"""The note on runs whose estimated loss weights are mostly chance. Weights that shrinkage has made safe get none."""
+"""The notes on runs whose estimated loss weights are mostly chance, and on the rules that protect them from noise.
+
+Weights that shrinkage has made safe get only the second.
+"""
 
 from collections.abc import Sequence
 
+from gblend.config import BlendConfig
 from gblend.config.blend_config import PAPER, ROBUST
-from gblend.config.settings import Settings, to_flags, with_defaults
+from gblend.config.settings import Settings, parse_change, to_flags, with_defaults
 from gblend.estimation.estimate_weights import BY_FLAG, MIN_CLIPS, UNSTABLE_SHARE
-from gblend.methods import method_order
+from gblend.methods import method_of_row, method_order
+from gblend.methods.gradient_blending import Offline, Online
 from gblend.runs.finished_runs import FinishedRun
 from gblend.schemas.run import EstimateRecord
+
+NOISE_RULES = (*ROBUST, "generalization_discount", "smoothing", "weight_cap", "fused_floor")
+"""Settings of ``blend`` whose defaults are the paper's (`gblend.rules`)."""
 
 
 def is_noisy(estimate: EstimateRecord) -> bool:
@@ -40,3 +48,29 @@ def noisy_weight_notes(runs: Sequence[FinishedRun]) -> list[str]:
     estimating = sum(bool(run.estimates) for run in runs)
     methods = ", ".join(method_order(run.result.method for run in noisy))
     return [f"In {len(noisy)} of {estimating} runs with estimates ({methods}), {warning}."]
+
+
+def noise_rule_notes(runs: Sequence[FinishedRun]) -> list[str]:
+    """Return one note if the paper's methods ran with rules that the paper does not have."""
+    ruled = [(run.result.method, name) for run in runs for name in _noise_rules_of(run)]
+    if not ruled:
+        return []
+    methods = method_order(method for method, _ in ruled)
+    flags = to_flags({f"blend.{name}": getattr(BlendConfig(), name) for _, name in ruled})
+    return [
+        f"The weights of {', '.join(methods)} follow rules against noise, which the paper does not have. The paper's "
+        f"method is {' '.join(flags)}."
+    ]
+
+
+def _noise_rules_of(run: FinishedRun) -> list[str]:
+    method = method_of_row(run.result.method)
+    if not isinstance(method, Offline | Online):
+        return []
+    settings, paper = with_defaults(run.config), BlendConfig()
+    scheduled = {parse_change(text).name for text in settings["later"]} if isinstance(method, Online) else set()
+    return [
+        name
+        for name in NOISE_RULES
+        if method.reads(name) and (settings["blend"][name] != getattr(paper, name) or f"blend.{name}" in scheduled)
+    ]

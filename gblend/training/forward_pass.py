@@ -16,7 +16,7 @@ from gblend.networks import distributed
 from gblend.networks.model import BeforeFusion, BlendModel, eager
 from gblend.networks.tensor_encoders import PooledMlp, TemporalPooling, TensorEncoder
 from gblend.schemas import FeatureSpec
-from gblend.schemas.heads import FUSED, task_key_of
+from gblend.schemas.heads import FUSED, branch_of, task_key_of
 from gblend.schemas.run import REFIT
 from gblend.scoring.combine_heads import head_mask, log_probs_of
 from gblend.training.loss import labelled
@@ -107,6 +107,7 @@ def measure_batch(
     moved = batch.to(device)
     inputs = to_inputs({name: moved.arrays[name] for name in model.modalities}, spec)
     present = {name: moved.present[name] & (name not in without) for name in model.modalities}
+    shown = {name: mask for name, mask in present.items() if name not in without}  # All that a fused head can need.
     features: dict[str, Tensor] = {}
     with torch.no_grad(), eager(model), bf16_autocast(device) if precision == "bf16" else nullcontext():
         logits = logits_with_refit(model, refitted_head, inputs, present, partial(_keep_features, features))
@@ -119,7 +120,9 @@ def measure_batch(
         logits=logits,
         log_probs={name: log_probs_of(values, multilabel=labels[name].dim() == 2) for name, values in logits.items()},
         counted={
-            name: head_mask(name, present, missing=missing).to(device, non_blocking=True)
+            name: head_mask(name, present if branch_of(name) in present else shown, missing=missing).to(
+                device, non_blocking=True
+            )
             & (labelled(label) | (unlabelled == "predict"))
             for name, label in labels.items()
         },

@@ -15,6 +15,8 @@ from gblend.process.machine_limits import is_on_cluster
 from gblend.process.progress import progress
 from gblend.runs.evaluation import SplitData, evaluate, open_evaluation
 from gblend.runs.evaluation_files import SplitScores
+from gblend.runs.fold_clips import FoldClips
+from gblend.runs.hidden_modalities import require_remaining
 from gblend.runs.trained_network import TrainedNetwork, load_trained
 from gblend.storage.dataset_files import read_dataset_info
 from gblend.training.mixed_precision import Precision
@@ -44,6 +46,8 @@ class EvaluationTask:
     """File for the scores of every clip; empty if they are not saved."""
     annotations_file: str = ""
     """The dataset's table of labels and splits; empty for its present one."""
+    fold_clips: FoldClips | None = None
+    """The clips of the run's fold in ``data``, once the driver has found them."""
 
     @property
     def title(self) -> str:
@@ -78,6 +82,7 @@ class EvaluationTask:
             annotations_file=self.annotations_file,
             without=self.without,
             counts_unread_audio=counts_unread_audio,
+            fold_clips=self.fold_clips,
         )
 
 
@@ -93,6 +98,7 @@ class Evaluator:
         self._started = ExitStack()
         self._worker: Worker | None = None
         self._compute: ComputeConfig | None = None
+        self._logged: set[str] = set()
 
     def evaluate(self, task: EvaluationTask, compute: ComputeConfig, *, storage: str) -> SplitScores:
         """Score a run in this process or, with a cluster or several workers, on ``compute.world_size`` of those.
@@ -107,23 +113,29 @@ class Evaluator:
         process = WorkerProcess.alone(compute, sharers=1) if is_alone else None
         # Workers open the run and its data again, but wrong data are rejected before they start.
         trained, opened = task.open(None if process is None else process.loader_settings)
-        known = trained.model.modalities
-        if not set(task.without) <= set(known) or set(task.without) == set(known):
-            raise InputError(f"--without takes some of {', '.join(known)}, but not all; got {' '.join(task.without)}")
+        require_remaining(trained, task.without)
         for note in opened.notes:
-            logger.warning(note)
+            self.log_once(logging.WARNING, note)
         log_engine("evaluate", "this process" if is_alone else ray_engine(compute))
         with progress("evaluate", "clips", total=len(opened.clips.index)) as bar:
             try:
                 if process is None:
                     worker = self._worker_with(replace(compute, parallel_runs=1), storage=storage)
-                    return replace(worker.run(task, bar.report), notes=opened.notes)
+                    return replace(
+                        worker.run(replace(task, fold_clips=opened.fold_clips), bar.report), notes=opened.notes
+                    )
                 threads = max(1, int(compute.cpus_per_worker))
                 with compute_threads(torch_threads=threads, opencv_threads=threads):
                     trained.to(process.device)
                     return evaluate(trained, opened, without=task.without, clips_out=task.clips_out, report=bar.report)
             except RuntimeError as error:
                 raise JobError(f"evaluation failed: {error}") from error
+
+    def log_once(self, level: int, line: str) -> None:
+        """Log a line unless an earlier run had it too, as most runs of a comparison do."""
+        if line not in self._logged:
+            self._logged.add(line)
+            logger.log(level, line)
 
     def _worker_with(self, compute: ComputeConfig, *, storage: str) -> Worker:
         """Return a started worker of the cluster with these resources."""

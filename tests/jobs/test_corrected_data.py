@@ -13,7 +13,6 @@ from gblend.config import ComputeConfig
 from gblend.data.run_data import load_run_data
 from gblend.jobs.cli import main
 from gblend.recipes import features
-from gblend.report.run_report import write_report
 from gblend.results.comparison import compare_runs
 from gblend.runs.finished_runs import read_run
 from gblend.runs.identity.run_files import run_settings
@@ -22,6 +21,7 @@ from gblend.runs.trained_network import load_trained
 from gblend.search.final_comparison import plan_rows
 from gblend.search.trial_config import TrialConfig
 from gblend.storage.documents import read_json, write_json
+from tests.support.reports import write_report
 
 pytestmark = pytest.mark.in_process
 

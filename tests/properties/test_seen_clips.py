@@ -25,6 +25,7 @@ STORES = ("disk", "bucket")
 SCORERS = {
     score.evaluate_dataset: KINDS,
     score.evaluate_files: KINDS,
+    score.evaluate_comparison: KINDS,
     score.evaluate_events: ("frames",),
     score.evaluate_fine_tuned: KINDS,
     score.train: KINDS,

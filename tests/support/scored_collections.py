@@ -130,6 +130,12 @@ def evaluate_files(run: gb.Run, clips: Collection, out: Path) -> list[str]:
     return [warning["text"] for warning in score["warnings"]]
 
 
+def evaluate_comparison(run: gb.Run, clips: Collection, out: Path) -> list[str]:
+    """Its files go into the run, so it gets a copy."""
+    comparison = gb.load_comparison(shutil.copytree(run.path, out / "run"))
+    return comparison.evaluate(clips.table, videos=clips.root, views=1, **clips.options).to_json()["notes"]
+
+
 def evaluate_events(run: gb.Run, clips: Collection, out: Path) -> list[str]:
     scores = run.evaluate_events(clips.events, videos=clips.root, threshold=0.5, out=out / "all.json", **clips.options)
     assert all(note in str(scores) for note in stored_notes(scores.path))

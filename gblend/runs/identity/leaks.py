@@ -25,6 +25,7 @@ from gblend.runs.identity.seen_clips import (
     ScoredClips,
     SeenClips,
     identify_stored_clips,
+    label_texts,
     read_seen,
     seen_files,
     seen_in_training,
@@ -60,6 +61,15 @@ def seen_by(run: str, *, data: str = "") -> list[SeenClips]:
     if exists(path := f"{run}/{FORMER_FILE}"):
         digests = {uri: Digest.parse(text) for uri, text in read_object(path).items()}
         return [seen_files(digests, run=run)]
+    own, source = _seen_in_dataset(run, data)
+    runs = [own]
+    if source and source != run:
+        runs += seen_by(source, data=data)
+    return runs
+
+
+def _seen_in_dataset(run: str, data: str) -> tuple[SeenClips, str]:
+    """Find the seen clips of a run in its dataset, which may have moved to ``data``. Also return its ``init``."""
     source = ""
     try:
         stored = read_run(run).config
@@ -72,10 +82,7 @@ def seen_by(run: str, *, data: str = "") -> list[SeenClips]:
         own = seen_in_training(load_run_data(dataset, config), config.blend.refit_splits)
     except (InputError, OSError):  # The notes say that its clips are unknown.
         own = SeenClips(is_known=False)
-    runs = [replace(own, run=run)]
-    if source and source != run:
-        runs += seen_by(source, data=data)
-    return runs
+    return replace(own, run=run), source
 
 
 def seen_by_sources(loaded: RunData, *, init: str, data: str) -> list[SeenClips]:
@@ -118,7 +125,14 @@ def search_leaks(data: str, config: TrainConfig) -> list[str]:
 
 
 def evaluation_leaks(
-    run: str, clips: StoredClipDataset, *, data: str, split: str, has_same_splits: bool, is_refitted: bool
+    run: str,
+    clips: StoredClipDataset,
+    *,
+    data: str,
+    split: str,
+    has_same_splits: bool,
+    is_other_dataset: bool,
+    is_refitted: bool,
 ) -> list[str]:
     """Return notes on the seen clips of a split of the dataset ``data``.
 
@@ -149,6 +163,9 @@ def evaluation_leaks(
         notes += _doubts("the run", matches, scored, kind=f"{split} clips")
     for source in sources:
         notes += _source_notes(source, {split: scored})
+    if is_other_dataset:  # Within one dataset, files of one name are different recordings.
+        labelled = replace(scored, labels=label_texts(clips.index.labels, clips.tasks))
+        notes += _namesake_notes([own, *sources], labelled, kind=f"{split} clips")
     return notes
 
 
@@ -169,7 +186,34 @@ def file_leaks(run: str, clips: ScoredClips) -> FileLeaks:
         if not seen.is_known:
             doubts.append(f"Whether {name} was trained on some of these files is unknown: its dataset is gone.")
         doubts += _doubts(name, of_run, clips, kind="clips", without=is_seen)
+    doubts += _namesake_notes(runs, clips, kind="clips")
     return FileLeaks(is_seen=is_seen, note=note, doubts=tuple(doubts))
+
+
+def _namesake_notes(runs: Sequence[SeenClips], clips: ScoredClips, *, kind: str) -> list[str]:
+    """Return notes on media files with the name and label of a training file, but other contents.
+
+    ``runs`` are a run and its sources. Clips that another note is about do not count. A run of an earlier release has
+    the labels only in its dataset; if that is gone, the name must suffice.
+    """
+    if not clips.labels:
+        return []
+    notes = []
+    matches = [seen.match(clips) for seen in runs]
+    is_open = ~np.any([m.same | m.same_samples | m.same_origin | m.same_name for m in matches], axis=0)
+    for seen in runs:
+        mask, shared = is_open & seen.has_name(clips), "name"
+        if mask.any() and (labelled := seen if seen.has_labels else _seen_in_dataset(seen.run, "")[0]).is_known:
+            mask, shared = mask & labelled.has_name_and_label(clips), "name and label"
+        if mask.any():
+            run = "the model" if seen is runs[0] else f"the source run {seen.run}"
+            notes.append(
+                f"{mask.sum()} of the {len(mask)} {kind} have the {shared} of a file that {run} was trained on, but "
+                f"other contents: {shorten(_files(clips, mask))}. They may be copies, for example with noise; if so, "
+                "the score is too high."
+            )
+        is_open &= ~mask
+    return notes
 
 
 def _copy_notes(matches: Matches, clips: ScoredClips, *, split: str) -> list[str]:

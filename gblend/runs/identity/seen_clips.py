@@ -4,7 +4,7 @@ Media files are known by their contents, and by their names where contents canno
 known by their values, because their ids may be row numbers.
 
 A key is a hash of 56 bits. All keys of a run are one sorted column, of which Parquet stores the differences. That takes
-about 5 bytes per key, and a clip has two to four keys. Among two million clips on both sides, none matches by chance.
+about 5 bytes per key, and a clip has three to five keys. Among two million clips on both sides, none matches by chance.
 """
 
 import json
@@ -24,7 +24,9 @@ from gblend.pipelines.media.digests import NO_DIGEST, VARIABLE_RATE, Digest
 from gblend.pipelines.media.names import is_frame_folder
 from gblend.pipelines.shards.media_digests import read_digests
 from gblend.runs.identity.youtube_origins import file_name, named_origin, stored_origins
+from gblend.schemas import Task
 from gblend.schemas.layout import feature_file
+from gblend.schemas.task import class_names
 from gblend.storage.documents import DAMAGED
 from gblend.storage.files import Store, read_bytes, write_bytes
 
@@ -55,6 +57,8 @@ class ScoredClips:
     """By modality, the key of each clip's values."""
     origins: Sequence[str] = ()
     """The result of `segment_origins`."""
+    labels: Sequence[str] = ()
+    """The result of `label_texts`."""
 
 
 @dataclass(frozen=True, kw_only=True, slots=True, eq=False)
@@ -86,6 +90,8 @@ class SeenClips:
     """The `Digest.store` values of the training files."""
     tensors: Sequence[str] = ()
     """Modalities that are known by their values."""
+    has_labels: bool = False
+    """Whether the names of the files are known with their labels. Releases up to 0.15.0 stored only the names."""
     keys: Int64[np.ndarray, " keys"] = field(default_factory=lambda: np.empty(0, np.int64))
     """Sorted. A key that several clips or files share is repeated."""
 
@@ -127,6 +133,15 @@ class SeenClips:
             same_name=same_name,
             incomparable=incomparable,
         )
+
+    def has_name(self, clips: ScoredClips) -> Mask:
+        """Return a mask of the clips whose media file has the name of a training file."""
+        is_file = np.array([clips.digests.get(uri, NO_DIGEST) != NO_DIGEST for uri in clips.uris], bool)
+        return is_file & np.any([np.zeros_like(is_file), *(self._has_name(clips.uris, s) for s in self.stores)], axis=0)
+
+    def has_name_and_label(self, clips: ScoredClips) -> Mask:
+        """Return a mask of the clips that have the file name and the label of a training clip. See `has_labels`."""
+        return self._count("labelled", _labelled_names(clips.uris, clips.labels)) > 0
 
     def was_held_out(self, clips: ScoredClips) -> Mask:
         """Return a mask of the seen clips that were held out: they measured losses, and trained no parameter."""
@@ -205,6 +220,16 @@ def identify_stored_clips(clips: StoredClipDataset, runs: Sequence[SeenClips]) -
     )
 
 
+def label_texts(labels: Mapping[str, pa.Array], tasks: Mapping[str, Task]) -> list[str]:
+    """Return the class names of each clip as one text, given its labels by task key."""
+    columns = [class_names(labels[key], task).to_pylist() for key, task in tasks.items()]
+    return [json.dumps([sorted(c) if isinstance(c, list) else c for c in row]) for row in zip(*columns, strict=True)]
+
+
+def _labelled_names(uris: Iterable[str], labels: Iterable[str]) -> list[str]:
+    return [f"{file_name(uri)}\0{label}" for uri, label in zip(uris, labels, strict=True)]
+
+
 def tensor_keys(clips: Iterable[Mapping[str, np.ndarray]]) -> dict[str, Keys]:
     """Return `ScoredClips.tensors`, given the tensors of each clip by modality."""
     rows = []
@@ -267,6 +292,11 @@ def seen_in_training(data: RunData, refit_splits: Sequence[str]) -> SeenClips:
     files = seen_files(by_file, origins=stored_origins(clips) if by_file else ())
     parts = [files.keys]
 
+    if has_media:
+        parts.append(
+            _keys("labelled", set(_labelled_names(clips.index.uris, label_texts(clips.index.labels, clips.tasks))))
+        )
+
     reads_media = has_media and data.inputs.not_in_videos != data.inputs.modalities
     tensors = [] if reads_media else list(data.inputs.columns)
     if tensors:
@@ -282,7 +312,7 @@ def seen_in_training(data: RunData, refit_splits: Sequence[str]) -> SeenClips:
             parts.append(_keys("held out", map(str, held_out[held_out != ABSENT])))
         else:
             parts.append(_keys("held out", heldout.index.clip_ids))
-    return SeenClips(stores=files.stores, tensors=tensors, keys=np.sort(np.concatenate(parts)))
+    return SeenClips(stores=files.stores, tensors=tensors, has_labels=True, keys=np.sort(np.concatenate(parts)))
 
 
 def _keys(kind: str, values: Iterable[str] | Iterable[bytes]) -> Int64[np.ndarray, " values"]:
@@ -325,6 +355,7 @@ def write_seen(path: str, runs: Sequence[SeenClips]) -> None:
             "is_known": seen.is_known,
             "stores": seen.stores,
             "tensors": seen.tensors,
+            "has_labels": seen.has_labels,
             "rows": len(seen.keys),
         }
         for seen in runs

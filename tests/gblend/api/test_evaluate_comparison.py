@@ -101,8 +101,8 @@ def test_table_and_report_compare_by_the_stored_scores(comparison):
 
 
 def test_flags_for_one_run_are_refused(comparison, capsys):
-    assert main(["evaluate", "--run", str(comparison), "--without", "rgb"]) == 1
-    assert "--without changes nothing for a comparison" in capsys.readouterr().err
+    assert main(["evaluate", "--run", str(comparison), "--missing", "zero"]) == 1
+    assert "--missing changes nothing for a comparison" in capsys.readouterr().err
 
 
 def test_every_clip_has_a_row_with_or_without_label_and_modality(tmp_path):

@@ -14,7 +14,6 @@ from typing import Any
 import numpy as np
 import pytest
 
-from gblend.report.run_report import write_report
 from gblend.report.search_page import write_search_page
 from gblend.results.comparison import compare_runs
 from gblend.runs.finished_runs import read_runs
@@ -23,6 +22,7 @@ from gblend.scoring.head_outputs import HeadOutputs, save_outputs
 from gblend.search.winner import select
 from tests.gblend.report.test_run_report import SAMPLES, SUMMARY, write_comparison
 from tests.gblend.report.test_trial_figures import trials
+from tests.support.reports import write_report
 
 BROWSER = next(filter(None, map(shutil.which, ("chromium", "chromium-browser", "google-chrome"))), None)
 DRIVER = shutil.which("chromedriver")

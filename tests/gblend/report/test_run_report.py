@@ -8,12 +8,12 @@ import pytest
 
 from gblend.data.dataset_summary import DatasetCounts, MissingClips
 from gblend.report.page import settings
-from gblend.report.run_report import write_report
 from gblend.report.sample_clips import SampleClip
 from gblend.results.comparison import compare_runs
 from gblend.runs.finished_runs import read_runs
 from gblend.schemas import Task
 from gblend.schemas.run import PredictionScores
+from tests.support.reports import write_report
 from tests.support.synthetic import estimate, history, result, score, write_run
 
 HEADS = ("rgb", "logmel", "fused")

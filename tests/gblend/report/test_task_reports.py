@@ -7,7 +7,6 @@ import numpy as np
 import pytest
 
 from gblend.report.class_figure import load_gains
-from gblend.report.run_report import write_report
 from gblend.results.advice import advise
 from gblend.results.comparison import compare_runs
 from gblend.results.comparison_table import comparison_table, comparison_tables
@@ -19,6 +18,7 @@ from gblend.scoring.head_outputs import HeadOutputs, save_outputs
 from gblend.scoring.predictors import fit_and_score, score_heads
 from gblend.storage.documents import to_json
 from gblend.workers.train_runs import result_text
+from tests.support.reports import write_report
 from tests.support.synthetic import estimate, history, result, write_run
 
 pytestmark = pytest.mark.slow

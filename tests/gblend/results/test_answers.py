@@ -7,6 +7,7 @@ from dataclasses import replace
 import pytest
 
 import gblend as gb
+from gblend.report.page import Page
 from gblend.results.stored_predictions import StoredPredictions
 from gblend.schemas.run import EpochRecord, PredictionScores
 from tests.support.predicting_runs import write_clips, write_predictions
@@ -190,7 +191,10 @@ def test_a_warning_of_several_runs_appears_once(compare):
 @pytest.mark.report
 def test_lost_groups_are_named_and_only_their_return_computes_the_verdict_again(compare, data, tmp_path, monkeypatch):
     pages = []
-    monkeypatch.setattr("gblend.report.comparison_report.write_report", lambda result, **_: pages.append(result) or "")
+    empty = Page(html="", names=(), figures=())
+    monkeypatch.setattr(
+        "gblend.report.comparison_report.render_report", lambda result, **_: pages.append(result) or empty
+    )
     lost = compare(*HURT, data=str(tmp_path / "gone"))
     assert lost.advice[0].endswith("Without the groups of the clips, chance cannot be ruled out.")
     assert "The groups of the clips cannot be found" in lost.to_text(brief=True)

@@ -179,7 +179,7 @@ def test_without_a_test_split_the_validation_split_is_compared_and_named():
     table = tables.comparison_table([val_only])
     assert table.split == "val"
     assert "0.400" in table_to_text(table)
-    assert table_to_text(table).splitlines()[0].split() == ["method", "val", "accuracy", "cost"]
+    assert table_to_text(table).splitlines()[0].split() == ["method", "predictor", "val", "accuracy", "cost"]
 
 
 def test_folds_without_a_clip_for_all_tasks_are_left_out_if_others_have_some():

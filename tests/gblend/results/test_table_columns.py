@@ -16,16 +16,16 @@ def test_a_comparison_on_folds_speaks_of_folds():
 
 def test_the_table_has_the_scores_on_both_splits_and_the_cost_of_every_method():
     titles, _, *lines = table_to_text(comparison_table(RESULTS)).splitlines()
-    assert re.split("  +", titles) == ["method", "test accuracy", "val accuracy", "cost"]
+    assert re.split("  +", titles) == ["method", "predictor", "test accuracy", "val accuracy", "cost"]
     online = next(line for line in lines if line.startswith("online"))
-    assert re.split("  +", online)[1] == "0.540 (SD 0.028)"
+    assert re.split("  +", online)[1:3] == ["fused", "0.540 (SD 0.028)"]
 
 
 def test_columns_are_aligned_and_text_fits_the_terminal():
-    head, rule, *lines = table_to_text(comparison_table(RESULTS), columns=60).splitlines()
+    head, rule, *lines = table_to_text(comparison_table(RESULTS), columns=70).splitlines()
     rows = lines[: len(comparison_table(RESULTS).rows)]
     assert {len(line) for line in (head, rule, *rows)} == {len(head)}
-    assert max(map(len, lines)) <= 60
+    assert max(map(len, lines)) <= 70
     assert "'cost' is relative to naive training" in " ".join(" ".join(lines).split())
 
 
