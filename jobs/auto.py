@@ -9,6 +9,7 @@ from dataclasses import asdict
 from typing import Literal
 
 import gblend
+from gblend.defaults import MAX_ERROR_RATE
 from gblend.jobs.cli import Positional, main, prints_log
 from gblend.jobs.shell import as_typed_here
 from gblend.jobs.terminal import Result, echo, terminal_columns
@@ -29,7 +30,7 @@ def auto(
     measure_by: Literal["auto", "accuracy", "balanced-accuracy", "f1"] = "auto",
     device: Literal["auto", "cpu", "cuda"] = "auto",
     accelerator_type: str | None = None,
-    max_error_rate: float = 0.05,
+    max_error_rate: float = MAX_ERROR_RATE,
     follow_links: bool = False,
     frame_rate: float | None = None,
     compare: bool = True,

@@ -9,6 +9,7 @@ from typing import Literal
 
 import gblend
 from gblend.data.embedding_options import Device, Precision
+from gblend.defaults import EMBEDDING_BATCH_SIZE, EMBEDDING_FPS
 from gblend.jobs.cli import main, prints_log, refuse_unused
 from gblend.jobs.terminal import Result
 
@@ -21,7 +22,7 @@ def embed(
     name: str,
     modality: str = "",
     text: str = "",
-    fps: float = 2.0,
+    fps: float = EMBEDDING_FPS,
     layers: tuple[int, ...] = (),
     frames: int | None = None,
     max_frames: int | None = None,
@@ -31,7 +32,7 @@ def embed(
     padding: bool = True,
     loop_s: int | None = None,
     precision: Precision = "fp32",
-    batch_size: int = 32,
+    batch_size: int = EMBEDDING_BATCH_SIZE,
     device: Device = "auto",
     on_change: Literal["refuse", "redo"] = "refuse",
     max_cpus: int | None = None,

@@ -11,6 +11,7 @@ from typing import Any, Literal
 import gblend
 from gblend.config import ComputeConfig
 from gblend.data.choose_window import Crops
+from gblend.defaults import EVENT_STRIDE_S, VIEWS
 from gblend.errors import InputError
 from gblend.jobs.cli import EventsFlag, MinDurationFlag, StrideFlag, Unchanged, main, prints_log, refuse_unused
 from gblend.jobs.terminal import Result, echo, terminal_columns
@@ -28,7 +29,7 @@ def evaluate(
     run: str,
     data: str = "",
     split: Literal["train", "val", "test"] = "test",
-    clips: int = 10,
+    clips: int = VIEWS,
     crops: Crops = "centre",
     missing: Literal["auto", "drop", "zero"] = "auto",
     without: tuple[str, ...] = (),
@@ -40,7 +41,7 @@ def evaluate(
     follow_links: bool = False,
     frame_rate: float | None = None,
     bad_rows: Literal["refuse", "report"] = "refuse",
-    every: StrideFlag[float] = 1.0,
+    every: StrideFlag[float] = EVENT_STRIDE_S,
     threshold: float | None = None,
     smooth: int | None = None,
     shortest: MinDurationFlag = None,

@@ -12,6 +12,7 @@ from typing import Any, Literal
 
 import gblend
 from gblend.data.choose_window import Crops
+from gblend.defaults import TOP_CLASSES, VIEWS
 from gblend.errors import InputError
 from gblend.jobs.cli import MinDurationFlag, Positional, StrideFlag, main, prints_log, refuse_unused
 from gblend.jobs.terminal import Result, print_log
@@ -37,8 +38,8 @@ def predict(
     run: str = "",
     videos: str = "",
     data: str = "",
-    top: int = 5,
-    clips: int = 10,
+    top: int = TOP_CLASSES,
+    clips: int = VIEWS,
     crops: Crops = "centre",
     every: StrideFlag[float | None] = None,
     threshold: float | None = None,

@@ -10,6 +10,7 @@ from typing import Any, Literal
 
 import gblend
 from gblend.api.preprocessing import DEFAULT_MODALITIES, FLOW, LIMITS, LOGMEL, RGB, WAVEFORM, decoding_settings
+from gblend.defaults import MAX_ERROR_RATE
 from gblend.jobs.cli import main, prints_log
 from gblend.jobs.terminal import Result
 from gblend.pipelines.dataset import PreprocessConfig, preview
@@ -28,7 +29,7 @@ def preprocess(
     out: str,
     recipe: str = "",
     modalities: tuple[StoredModality, ...] = DEFAULT_MODALITIES,
-    max_error_rate: float = 0.05,
+    max_error_rate: float = MAX_ERROR_RATE,
     clips_per_shard: int | None = None,
     on_change: Literal["refuse", "redo"] = "refuse",
     erase_removed: bool = False,

@@ -9,6 +9,7 @@ from typing import Literal
 
 import gblend
 from gblend.data.embedding_options import Device
+from gblend.defaults import TRANSCRIPT_NAME, TRANSCRIPTION_BATCH_SIZE, TRANSCRIPTION_MODEL
 from gblend.jobs.cli import main, prints_log
 from gblend.jobs.terminal import Result
 
@@ -17,10 +18,10 @@ from gblend.jobs.terminal import Result
 def transcribe(
     *,
     data: str,
-    name: str = "said",
-    model: str = "transformers:openai/whisper-small",
+    name: str = TRANSCRIPT_NAME,
+    model: str = TRANSCRIPTION_MODEL,
     language: str = "",
-    batch_size: int = 8,
+    batch_size: int = TRANSCRIPTION_BATCH_SIZE,
     device: Device = "auto",
     on_change: Literal["refuse", "redo"] = "refuse",
 ) -> Result:

@@ -10,6 +10,7 @@ from typing import Literal
 
 import gblend
 from gblend.config import ComputeConfig, TrainConfig
+from gblend.defaults import FINAL_SEEDS, SCHEDULER, SEARCH_ALGORITHM, SEARCH_SPACE
 from gblend.jobs.cli import Flat, Unchanged, main, prints_log
 from gblend.jobs.terminal import Result, echo, terminal_columns
 from gblend.recipes import ChangedRecipe
@@ -25,12 +26,12 @@ def tune(
     out: str,
     num_samples: int | None = None,
     max_concurrent: int | None = None,
-    scheduler: Literal["asha", "median", "pbt", "none"] = "asha",
-    search: Literal["random", "grid", "optuna"] = "random",
-    space: str = "blends",
+    scheduler: Literal["asha", "median", "pbt", "none"] = SCHEDULER,
+    search: Literal["random", "grid", "optuna"] = SEARCH_ALGORITHM,
+    space: str = SEARCH_SPACE,
     seed: int = 0,
     retrain: bool = True,
-    final_seeds: tuple[int, ...] = (1, 2, 3),
+    final_seeds: tuple[int, ...] = FINAL_SEEDS,
     first_cut_epoch: int | None = None,
     time_limit_s: float | None = None,
     dry_run: bool = False,

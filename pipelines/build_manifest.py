@@ -14,7 +14,12 @@ from gblend.errors import InputError
 from gblend.pipelines.annotations.audio_files import pair_audio
 from gblend.pipelines.annotations.class_names import class_notes
 from gblend.pipelines.annotations.columns import fill_missing, make_clip_ids, release_memory, to_array, to_mask
-from gblend.pipelines.annotations.files import (
+from gblend.pipelines.annotations.frame_folders import explain_frames
+from gblend.pipelines.annotations.frame_rates import frame_rates
+from gblend.pipelines.annotations.labels import LABEL_SEPARATOR
+from gblend.pipelines.annotations.lengths import SourceLengths, file_lengths_s, length_notes
+from gblend.pipelines.annotations.match_files import match_files, similar_files, stems
+from gblend.pipelines.annotations.media_extensions import (
     are_audio,
     are_clips,
     are_media,
@@ -23,11 +28,6 @@ from gblend.pipelines.annotations.files import (
     explain_files,
     to_paths,
 )
-from gblend.pipelines.annotations.frame_folders import explain_frames
-from gblend.pipelines.annotations.frame_rates import frame_rates
-from gblend.pipelines.annotations.labels import LABEL_SEPARATOR
-from gblend.pipelines.annotations.lengths import SourceLengths, file_lengths_s, length_notes
-from gblend.pipelines.annotations.match_files import match_files, similar_files, stems
 from gblend.pipelines.annotations.notes import LeftOutNote, WarningNote
 from gblend.pipelines.annotations.source_names import copy_note, leak_notes
 from gblend.pipelines.annotations.table import FIELDS, OWN_PREFIX, Annotations, BadRows, check_bad_rows

@@ -21,7 +21,7 @@ from jaxtyping import Bool, Float32, Float64, Int
 
 from gblend.errors import InputError, shorten
 from gblend.pipelines.annotations.column_names import TableColumns, find_table_columns
-from gblend.pipelines.annotations.files import MEDIA_INSIDE
+from gblend.pipelines.annotations.media_extensions import MEDIA_INSIDE
 from gblend.pipelines.annotations.table_files import TableFile, open_table, to_text
 from gblend.pipelines.decoding.clip_types import DecodeLimits
 from gblend.pipelines.decoding.errors import DecodeError, MissingFileError, TooLargeError, UnreadableError

@@ -3,6 +3,7 @@
 from dataclasses import dataclass, field
 from typing import Literal
 
+from gblend.defaults import MAX_ERROR_RATE
 from gblend.errors import InputError
 from gblend.pipelines.decoding.clip_types import DecodeLimits
 from gblend.pipelines.media.names import is_table
@@ -31,7 +32,7 @@ class PreprocessConfig:
     """Dataset directory to write: local path or fsspec URL."""
     features: FeatureSpec = field(default_factory=FeatureSpec)
     """Modalities to compute, with their settings. There are none if the clips are tensors already."""
-    max_error_rate: float = 0.05
+    max_error_rate: float = MAX_ERROR_RATE
     """The job stops with an error when more than this share of all clips has failed."""
     clips_per_shard: int | None = None
     """Maximum number of manifest rows per shard. A stopped job repeats the shards that it had not finished. None: the

@@ -19,14 +19,14 @@ from gblend.api.evaluation import (
 from gblend.api.settings.gpus import require_device
 from gblend.api.tabular import Tabular
 from gblend.config import ComputeConfig
-from gblend.data.clip_index import read_index, resolve_modalities
+from gblend.data.clip_index import read_index
 from gblend.errors import InputError
 from gblend.results.ablation import Ablation, AblationResult, compare_ablated
 from gblend.results.comparison import ComparisonResult
 from gblend.results.export import flat_table, write_csv
 from gblend.runs.evaluation_files import DIRECTORY, evaluation_path
 from gblend.runs.finished_runs import FinishedRun, read_run
-from gblend.runs.identity.dataset_location import find_dataset
+from gblend.runs.identity.dataset_location import find_dataset, modalities_of_run
 from gblend.runs.noisy_weights import noise_rule_notes
 from gblend.runs.trained_network import stored_inputs
 from gblend.schemas.features import fingerprint_of
@@ -163,7 +163,7 @@ def _modalities(run: FinishedRun, data: str) -> tuple[str, ...]:
     if (inputs := stored_inputs(run.directory)) is not None:
         return inputs.modalities
     info = read_dataset_info(data or find_dataset(run.directory, run.config))
-    return resolve_modalities(info, tuple(run.config.get("modalities") or ()))
+    return modalities_of_run(run.directory, run.config, info)
 
 
 def _groups_of(data: str) -> dict[str, str]:

@@ -7,14 +7,14 @@ from dataclasses import dataclass, replace
 from functools import partial
 from typing import Any, Literal, get_args
 
-from gblend.api.auto_dataset import MAX_ERROR_RATE, embedded_dataset, list_clips, log_command, read_source
+from gblend.api.auto_dataset import embedded_dataset, list_clips, log_command, read_source
 from gblend.api.comparison import Comparison, result_of
 from gblend.api.dataset import Dataset
 from gblend.api.run import Run, load_run
 from gblend.api.settings.gpus import require_device, require_gpu_type
 from gblend.api.settings.resolve import resolve_config
 from gblend.api.training import fit, train_comparison
-from gblend.automl.checks import ClipChecks, check_clips
+from gblend.automl.clip_checks import ClipChecks, check_clips
 from gblend.automl.corrections import check_corrections, is_table_edited
 from gblend.automl.dataset import given_split
 from gblend.automl.directory import FINAL, FOLDS, HELD_OUT_FILE, MODEL, again_if_changed, discard_outdated
@@ -28,6 +28,7 @@ from gblend.data.clip_contents import MutedClips
 from gblend.data.clip_index import added_modalities
 from gblend.data.embedding_options import Device
 from gblend.data.run_data import RunData, load_run_data
+from gblend.defaults import MAX_ERROR_RATE
 from gblend.embedding.presets import PRESETS, Preset, choose_encoders, with_options
 from gblend.embedding.video_models import usual_frames
 from gblend.errors import InputError

@@ -14,7 +14,7 @@ from gblend.api.dataset import Dataset
 from gblend.api.embedding import with_absolute_folder
 from gblend.api.manifest import Manifest
 from gblend.api.preprocessing import preprocess
-from gblend.automl.checks import length_to_loop_s
+from gblend.automl.clip_checks import length_to_loop_s
 from gblend.automl.corrections import is_review_table
 from gblend.automl.dataset import (
     download_encoder,
@@ -29,10 +29,11 @@ from gblend.automl.shared_videos import without_shared_videos
 from gblend.automl.upgrades import warn_without_digests
 from gblend.data.embedding_options import Device
 from gblend.data.embedding_source import EmbeddingSource, read_embedding_sources
+from gblend.defaults import MAX_ERROR_RATE
 from gblend.embedding.extractor import MOTION
 from gblend.embedding.presets import FPS, PresetEncoder, with_options
 from gblend.errors import InputError
-from gblend.pipelines.annotations.files import are_media
+from gblend.pipelines.annotations.media_extensions import are_media
 from gblend.pipelines.annotations.notes import LeftOutNote, SplitNote
 from gblend.pipelines.annotations.table import BadRowsError
 from gblend.pipelines.annotations.table_splits import find_tables, names_divide
@@ -54,8 +55,6 @@ logger = logging.getLogger(__name__)
 
 MANIFEST_FILE = "clips.parquet"
 
-MAX_ERROR_RATE = 0.05
-"""The default ``max_error_rate``, as in `preprocess`."""
 
 FRACTION = 0.1
 """Fraction of the clips for val, and for test, if the user has given no such split."""

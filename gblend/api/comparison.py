@@ -16,6 +16,7 @@ from gblend.api.run import Run
 from gblend.api.tabular import Tabular
 from gblend.config import ComputeConfig
 from gblend.data.choose_window import Crops, Views
+from gblend.defaults import VIEWS
 from gblend.errors import InputError
 from gblend.report.defaults import CLIPS_PER_SPLIT, TITLE
 from gblend.report.freshness import update_report
@@ -113,7 +114,7 @@ class Comparison(Tabular):
         data: Any = None,
         *,
         split: Literal["val", "test"] = "test",
-        views: int = 10,
+        views: int = VIEWS,
         crops: Crops = "centre",
         without: Sequence[str] = (),
         compute: ComputeConfig | None = None,

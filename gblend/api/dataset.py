@@ -14,6 +14,13 @@ import pyarrow as pa
 import gblend
 from gblend.config.custom_code import name_of
 from gblend.data.embedding_options import Device, EmbeddingOptions, Precision
+from gblend.defaults import (
+    EMBEDDING_BATCH_SIZE,
+    EMBEDDING_FPS,
+    TRANSCRIPT_NAME,
+    TRANSCRIPTION_BATCH_SIZE,
+    TRANSCRIPTION_MODEL,
+)
 from gblend.errors import InputError
 from gblend.process.machine_limits import limit_cpus
 from gblend.process.progress import progress
@@ -121,7 +128,7 @@ class Dataset:
         name: str,
         modality: str = "",
         text: str = "",
-        fps: float = 2.0,
+        fps: float = EMBEDDING_FPS,
         layers: Sequence[int] = (),
         frames: int | None = None,
         max_frames: int | None = None,
@@ -131,7 +138,7 @@ class Dataset:
         padding: bool = True,
         loop_s: int | None = None,
         precision: Precision = "fp32",
-        batch_size: int = 32,
+        batch_size: int = EMBEDDING_BATCH_SIZE,
         device: Device = "auto",
         on_change: OnChange = "refuse",
         max_cpus: int | None = None,
@@ -215,10 +222,10 @@ class Dataset:
     def transcribe(
         self,
         *,
-        name: str = "said",
-        model: Any = "transformers:openai/whisper-small",
+        name: str = TRANSCRIPT_NAME,
+        model: Any = TRANSCRIPTION_MODEL,
         language: str = "",
-        batch_size: int = 8,
+        batch_size: int = TRANSCRIPTION_BATCH_SIZE,
         device: Device = "auto",
         on_change: OnChange = "refuse",
     ) -> "Dataset":

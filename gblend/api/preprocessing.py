@@ -8,6 +8,7 @@ import gblend
 from gblend.api.dataset import Dataset
 from gblend.api.dataset_writing import write_dataset
 from gblend.api.manifest import Manifest
+from gblend.defaults import MAX_ERROR_RATE
 from gblend.errors import InputError
 from gblend.pipelines.decoding.clip_types import DecodeLimits
 from gblend.pipelines.features.flow import resolve_flow_spec
@@ -50,7 +51,7 @@ def preprocess(
     logmel: LogmelSpec = LOGMEL,
     waveform: WaveformSpec = WAVEFORM,
     limits: DecodeLimits = LIMITS,
-    max_error_rate: float = 0.05,
+    max_error_rate: float = MAX_ERROR_RATE,
     clips_per_shard: int | None = None,
     on_change: Literal["refuse", "redo"] = "refuse",
     erase_removed: bool = False,

@@ -9,6 +9,7 @@ from gblend.api.prediction_inputs import media_root
 from gblend.api.predictions import with_logged_errors
 from gblend.api.run_models import RunModels
 from gblend.api.settings.gpus import require_device, require_gpu_type
+from gblend.defaults import EVENT_STRIDE_S
 from gblend.inference.file_prediction import LIMITS
 from gblend.inference.inputs.sources import expand_patterns, find_sources
 from gblend.pipelines.decoding.clip_types import DecodeLimits
@@ -45,7 +46,7 @@ class DetectionMixin(RunModels):
         self,
         files: Files,
         *,
-        stride_s: float = 1.0,
+        stride_s: float = EVENT_STRIDE_S,
         threshold: float | None = None,
         smooth: int | None = None,
         min_duration_s: float | None = None,
@@ -110,7 +111,7 @@ class DetectionMixin(RunModels):
         *,
         videos: PathLike,
         split: str = "test",
-        stride_s: float = 1.0,
+        stride_s: float = EVENT_STRIDE_S,
         threshold: float | None = None,
         smooth: int | None = None,
         min_duration_s: float | None = None,

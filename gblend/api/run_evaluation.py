@@ -19,6 +19,7 @@ from gblend.api.run_models import RunModels
 from gblend.api.settings.gpus import require_device
 from gblend.config import ComputeConfig
 from gblend.data.choose_window import Crops, Views
+from gblend.defaults import VIEWS
 from gblend.inference.file_prediction import LIMITS, decode_job
 from gblend.inference.loaded_model import LoadedModel
 from gblend.schemas.checks import require_one_of
@@ -39,7 +40,7 @@ class EvaluationMixin(RunModels):
         data: Any = None,
         *,
         split: Literal["train", "val", "test"] = "test",
-        views: int = 10,
+        views: int = VIEWS,
         crops: Crops = "centre",
         missing: Literal["auto", "drop", "zero"] = "auto",
         without: Sequence[str] = (),

@@ -9,6 +9,7 @@ from gblend.api.predictions import PredictionFiles, Predictions, with_logged_err
 from gblend.api.run_models import RunModels
 from gblend.api.settings.gpus import require_device, require_gpu_type
 from gblend.data.choose_window import Crops, Views
+from gblend.defaults import VIEWS
 from gblend.inference.file_prediction import LIMITS, require_working
 from gblend.inference.prediction import Prediction
 from gblend.pipelines.decoding.clip_types import DecodeLimits
@@ -48,7 +49,7 @@ class PredictionMixin(RunModels):
         files: Any,
         *,
         videos: PathLike | None = None,
-        views: int = 10,
+        views: int = VIEWS,
         crops: Crops = "centre",
         device: Literal["cpu", "cuda"] = "cpu",
         data: PathLike | None = None,
@@ -95,7 +96,7 @@ class PredictionMixin(RunModels):
         *,
         out: PathLike,
         videos: PathLike | None = None,
-        views: int = 10,
+        views: int = VIEWS,
         crops: Crops = "centre",
         device: Literal["cpu", "cuda"] = "cpu",
         data: PathLike | None = None,

@@ -11,7 +11,7 @@ from gblend.api.search_request import PreparedSearch
 from gblend.api.search_result import SearchResult
 from gblend.api.search_schedules import schedule_of, write_schedules
 from gblend.config import TrainConfig
-from gblend.config.rules import RULES
+from gblend.config.automatic_rules import RULES
 from gblend.config.settings import setting_of
 from gblend.errors import JobError
 from gblend.process.logs import SUMMARY
@@ -23,7 +23,7 @@ from gblend.runs.identity.leaks import search_leaks
 from gblend.runs.plan import Plan
 from gblend.schemas.run import CONFIG_FILE, REPORT_FILE
 from gblend.search.budget import Budget
-from gblend.search.choice import choice_notes, choose
+from gblend.search.choice_without_race import choice_notes, choose
 from gblend.search.cost import final_cost
 from gblend.search.final_comparison import FINAL_DIRECTORY, FINAL_FILE, plan_rows
 from gblend.search.race import RACE_DIRECTORY, Race, entrants, plan_race, race_scores, race_seconds, with_margin

@@ -14,6 +14,7 @@ from gblend.config.custom_code import name_of, require_importable
 from gblend.config.origins import TracedConfig
 from gblend.config.settings import flatten_settings
 from gblend.data.run_data import HOLDOUT_SPLIT, load_run_data, pinned, without_test
+from gblend.defaults import FINAL_SEEDS
 from gblend.errors import InputError
 from gblend.methods import Equal, Online
 from gblend.recipes import ChangedRecipe, Recipe, load_recipe, recipe_to_tune, stored_recipe
@@ -26,7 +27,6 @@ from gblend.schemas.heads import FUSED, head_names
 from gblend.search.cost import SearchCost, search_cost
 from gblend.search.race import race_seeds
 from gblend.search.search_config import (
-    FINAL_SEEDS,
     SchedulerName,
     Search,
     SearchAlgorithm,

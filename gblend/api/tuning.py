@@ -9,6 +9,7 @@ from gblend.api.search_conclusion import Conclusion
 from gblend.api.search_request import PreparedSearch, SearchRequest, check_request, prepare_search, space_name
 from gblend.api.search_result import SearchResult
 from gblend.config import ComputeConfig
+from gblend.defaults import FINAL_SEEDS, SCHEDULER, SEARCH_ALGORITHM, SEARCH_SPACE
 from gblend.errors import JobError
 from gblend.process.logs import log_engine
 from gblend.process.progress import progress
@@ -18,7 +19,7 @@ from gblend.search.budget import Budget
 from gblend.search.cost import SearchCost
 from gblend.search.parallel_trials import with_parallel_trials
 from gblend.search.run_search import run_search
-from gblend.search.search_config import FINAL_SEEDS, SchedulerName, SearchAlgorithm
+from gblend.search.search_config import SchedulerName, SearchAlgorithm
 from gblend.search.search_file import write_search
 from gblend.search.search_spaces import SearchSpace
 from gblend.search.trial_files import collect_trials, discard_trial, load_trials
@@ -41,10 +42,10 @@ def tune(
     config: Recipe,
     *,
     out: PathLike,
-    space: str | SearchSpace | Mapping[str, Any] = "blends",
+    space: str | SearchSpace | Mapping[str, Any] = SEARCH_SPACE,
     num_samples: int | None = None,
-    search: SearchAlgorithm = "random",
-    scheduler: SchedulerName = "asha",
+    search: SearchAlgorithm = SEARCH_ALGORITHM,
+    scheduler: SchedulerName = SCHEDULER,
     max_concurrent: int | None = None,
     seed: int = 0,
     retrain: bool = True,
@@ -62,10 +63,10 @@ def tune(
     config: Recipe,
     *,
     out: PathLike,
-    space: str | SearchSpace | Mapping[str, Any] = "blends",
+    space: str | SearchSpace | Mapping[str, Any] = SEARCH_SPACE,
     num_samples: int | None = None,
-    search: SearchAlgorithm = "random",
-    scheduler: SchedulerName = "asha",
+    search: SearchAlgorithm = SEARCH_ALGORITHM,
+    scheduler: SchedulerName = SCHEDULER,
     max_concurrent: int | None = None,
     seed: int = 0,
     retrain: bool = True,
@@ -83,10 +84,10 @@ def tune(
     config: Recipe,
     *,
     out: PathLike,
-    space: str | SearchSpace | Mapping[str, Any] = "blends",
+    space: str | SearchSpace | Mapping[str, Any] = SEARCH_SPACE,
     num_samples: int | None = None,
-    search: SearchAlgorithm = "random",
-    scheduler: SchedulerName = "asha",
+    search: SearchAlgorithm = SEARCH_ALGORITHM,
+    scheduler: SchedulerName = SCHEDULER,
     max_concurrent: int | None = None,
     seed: int = 0,
     retrain: bool = True,
@@ -103,10 +104,10 @@ def tune(
     config: Recipe,
     *,
     out: PathLike,
-    space: str | SearchSpace | Mapping[str, Any] = "blends",
+    space: str | SearchSpace | Mapping[str, Any] = SEARCH_SPACE,
     num_samples: int | None = None,
-    search: SearchAlgorithm = "random",
-    scheduler: SchedulerName = "asha",
+    search: SearchAlgorithm = SEARCH_ALGORITHM,
+    scheduler: SchedulerName = SCHEDULER,
     max_concurrent: int | None = None,
     seed: int = 0,
     retrain: bool = True,

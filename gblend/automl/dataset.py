@@ -15,7 +15,7 @@ from gblend.embedding.extractor import MOTION
 from gblend.embedding.presets import FPS, PresetEncoder, stored_features
 from gblend.errors import InputError
 from gblend.networks.backbones.hub import cached_revision
-from gblend.pipelines.annotations.files import AUDIO_EXTENSIONS, are_media
+from gblend.pipelines.annotations.media_extensions import AUDIO_EXTENSIONS, are_media
 from gblend.pipelines.decoding.clip_types import SPARSE_LIMITS
 from gblend.pipelines.media.names import IMAGE_EXTENSIONS
 from gblend.pipelines.media.root import MediaRoot

@@ -7,7 +7,7 @@ from typing import cast
 import numpy as np
 import torch
 
-from gblend.automl.checks import FOLDS
+from gblend.automl.clip_checks import FOLDS
 from gblend.config import TrainConfig
 from gblend.data.batches import MIN_CLIPS
 from gblend.data.clip_contents import MutedClips

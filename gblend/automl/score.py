@@ -6,7 +6,7 @@ from dataclasses import replace
 
 import numpy as np
 
-from gblend.automl.checks import ClipChecks
+from gblend.automl.clip_checks import ClipChecks
 from gblend.automl.folds import UnseenClips, has_groups, with_duplicates
 from gblend.config import TrainConfig
 from gblend.data.folds import join_sets, strata_codes

@@ -19,9 +19,9 @@ from dataclasses import dataclass
 from operator import attrgetter
 from typing import Any
 
+from gblend.config.automatic_rules import idle_rules
 from gblend.config.dotted_names import Settings, checked_name, setting_names, with_settings
 from gblend.config.roles import Role, names_with
-from gblend.config.rules import idle_rules
 from gblend.config.train_config import Auto, TrainConfig
 from gblend.errors import InputError
 from gblend.storage.urls import hide_signature

@@ -20,15 +20,15 @@
         BatchNorm
 
 When a default changes what is trained, raise `VERSION` and add the former value to `former_defaults`. An automatic
-rule gets a row in `gblend.config.rules` instead.
+rule gets a row in `gblend.config.automatic_rules` instead.
 """
 
 from functools import reduce
 from operator import attrgetter, getitem
 from typing import Any
 
+from gblend.config.automatic_rules import RULES
 from gblend.config.model_config import AUDIO_WIDTH, POOLING
-from gblend.config.rules import RULES
 from gblend.config.settings import Settings, flatten_settings, nest_settings, setting_names, with_defaults
 from gblend.config.train_config import TrainConfig
 from gblend.errors import InputError

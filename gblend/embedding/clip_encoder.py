@@ -17,6 +17,7 @@ from gblend.data.decoded_clip import Clip, decode_clip
 from gblend.data.embedding_options import DEFAULT_OPTIONS, EmbeddingOptions
 from gblend.data.image_reader import ImageReader
 from gblend.data.stored_clip import StoredClip
+from gblend.defaults import EMBEDDING_BATCH_SIZE
 from gblend.embedding.audio_encoder import AudioEncoder, load_audio_encoder
 from gblend.embedding.extractor import extract, identify_extractor, import_extractor, is_extractor, run_of
 from gblend.embedding.image_encoder import ImageEncoder, load_encoder
@@ -89,7 +90,7 @@ def load_clip_encoder(
     device: str,
     fps: float,
     options: EmbeddingOptions = DEFAULT_OPTIONS,
-    batch_size: int = 32,
+    batch_size: int = EMBEDDING_BATCH_SIZE,
     threads: int = 1,
 ) -> ClipEncoder:
     """Load an encoder (`audio_encoder.py`, `image_encoder.py`), and check that the clips have what it reads.
@@ -184,7 +185,7 @@ def _load_extractor(name: str, features: FeatureSpec, device: str) -> ClipEncode
 
 
 def load_clip_text_encoder(
-    name: str, *, device: str, batch_size: int = 32, stored: Collection[str] = ()
+    name: str, *, device: str, batch_size: int = EMBEDDING_BATCH_SIZE, stored: Collection[str] = ()
 ) -> ClipEncoder:
     """Load an encoder of text. For its name and ``stored``, see `gblend.embedding.text_encoder`."""
     encoder = load_text_encoder(name, device=torch.device(device), stored=stored)

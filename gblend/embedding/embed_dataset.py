@@ -17,6 +17,7 @@ from gblend.data.embedding_options import DEFAULT_OPTIONS, EmbeddingOptions
 from gblend.data.embedding_source import EmbeddingSource
 from gblend.data.shard_reader import ClipReader
 from gblend.data.stored_clip import StoredClip
+from gblend.defaults import EMBEDDING_BATCH_SIZE, EMBEDDING_FPS
 from gblend.embedding.clip_encoder import load_clip_encoder, load_clip_text_encoder
 from gblend.embedding.dense_frames import DenseShards, lacks_frames, videos_of_auto
 from gblend.embedding.finished_dataset import EmbedShards, FinishedDataset, ShardColumn, embed_here, is_done
@@ -54,11 +55,11 @@ class EmbedConfig:
     """Name of the new modality."""
     text: str = ""
     """Column of text to encode, instead of video or audio."""
-    fps: float = 2.0
+    fps: float = EMBEDDING_FPS
     """Feature vectors per second. Text has one vector."""
     options: EmbeddingOptions = DEFAULT_OPTIONS
     """Layers, pooling and what else changes the features."""
-    batch_size: int = 32
+    batch_size: int = EMBEDDING_BATCH_SIZE
     """Frames or texts per batch."""
     device: str = "cpu"
     """Device of the encoder."""

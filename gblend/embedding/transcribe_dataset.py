@@ -15,6 +15,7 @@ from gblend.data.annotations import read_own_columns
 from gblend.data.clip_texts import TEXT_FIELDS, ClipTexts, speech_sources
 from gblend.data.embedding_source import SpeechSource
 from gblend.data.stored_clip import StoredClip
+from gblend.defaults import TRANSCRIPTION_BATCH_SIZE
 from gblend.embedding.finished_dataset import EmbedShards, FinishedDataset, ShardColumn, embed_here, is_done
 from gblend.embedding.speech import load_recogniser
 from gblend.embedding.upgrades import known_defect, may_hide_an_edit
@@ -44,7 +45,7 @@ class TranscribeConfig:
     """Name of the column of text."""
     language: str = ""
     """Language that is spoken, such as ``en``. Empty: the model recognizes it."""
-    batch_size: int = 8
+    batch_size: int = TRANSCRIPTION_BATCH_SIZE
     """Clips per batch."""
     device: str = "cpu"
     """Device of the model."""

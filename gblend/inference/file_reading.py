@@ -13,7 +13,7 @@ from gblend.inference.feature_prediction import FeatureClip
 from gblend.inference.file_decoding import DecodedFile, FileDecoder
 from gblend.inference.inputs.sources import Source
 from gblend.inference.prediction import Prediction
-from gblend.pipelines.annotations.files import UNSEEKABLE_EXTENSIONS
+from gblend.pipelines.annotations.media_extensions import UNSEEKABLE_EXTENSIONS
 from gblend.pipelines.annotations.text_beside import read_text_beside
 from gblend.pipelines.decoding.clip_types import ClipFailure, DecodeLimits, EncodedClip
 from gblend.pipelines.decoding.decoder_pool import DecoderPool

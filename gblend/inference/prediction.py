@@ -6,6 +6,7 @@ from typing import Any, Literal
 
 import numpy as np
 
+from gblend.defaults import TOP_CLASSES
 from gblend.errors import InputError
 from gblend.inference.clip_prediction import HeadProbabilities
 from gblend.runs.trained_network import TrainedNetwork
@@ -102,7 +103,7 @@ class Prediction:
         order = np.argsort(-self.outputs[name], kind="stable")[:k]
         return [(self.tasks[key].classes[at], float(self.outputs[name][at])) for at in order]
 
-    def to_json(self, top: int | None = 5) -> dict[str, Any]:
+    def to_json(self, top: int | None = TOP_CLASSES) -> dict[str, Any]:
         """Return the line that ``gblend predict`` prints, with this number of classes by every head and predictor."""
         clip = {} if self.clip_id is None else {"clip_id": self.clip_id, "start_s": self.start_s, "end_s": self.end_s}
         failure = {} if self.error is None else {"error": self.error, "reason": self.reason}

@@ -10,7 +10,7 @@ from collections.abc import Sequence
 import numpy as np
 from jaxtyping import UInt8
 
-from gblend.inspection.signatures import MAX_DIFFERENCE, Signature
+from gblend.inspection.clip_differences import MAX_DIFFERENCE, Signature
 
 COPY, CLOSE_COPY, OTHER_EVENT = 0.2, 0.13, 0.6
 """Limits on `mismatch_levels`, as fractions of the largest change within a clip. Real videos differ from copies at

@@ -25,8 +25,8 @@ from gblend.data.image_reader import ImageReader
 from gblend.data.shard_reader import ClipReader
 from gblend.data.stored_clip import decode_clip_rows
 from gblend.embedding.source_frames import SourceFrames
+from gblend.inspection.clip_differences import MAX_DIFFERENCE, PARTS, THUMBNAIL_PX, Signature
 from gblend.inspection.fixed_cameras import is_surely_copy
-from gblend.inspection.signatures import MAX_DIFFERENCE, PARTS, THUMBNAIL_PX, Signature
 from gblend.pipelines.decoding.clip_types import ClipFailure
 from gblend.pipelines.decoding.stored_shape import stored_count
 from gblend.process.progress import progress

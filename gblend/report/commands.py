@@ -7,7 +7,7 @@ from dataclasses import asdict
 from typing import Any
 
 from gblend.config import ComputeConfig, TrainConfig
-from gblend.config.rules import RULES_WITHOUT_FLAG, idle_rules
+from gblend.config.automatic_rules import RULES_WITHOUT_FLAG, idle_rules
 from gblend.config.settings import changed_settings, parse_change, to_flags, with_defaults, with_settings
 from gblend.config.versions import BASE_RECIPE, RIVALS, VERSION_KEY, former_rules, version_of
 from gblend.data.clip_index import resolve_modalities
@@ -234,7 +234,7 @@ def use_command(run: FinishedRun, *, directory: str, data: str) -> str:
 
 def example_file(data: str) -> str:
     """Return an example file name for the kind of media in a dataset; a video if the dataset cannot be read."""
-    from gblend.pipelines.annotations.files import AUDIO_EXTENSIONS  # Only here, as above.
+    from gblend.pipelines.annotations.media_extensions import AUDIO_EXTENSIONS  # Only here, as above.
     from gblend.pipelines.media.names import IMAGE_EXTENSIONS
 
     info = find_dataset_info(data)

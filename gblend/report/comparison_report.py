@@ -4,7 +4,7 @@ from collections.abc import Sequence
 from itertools import combinations
 
 from gblend.config import InputConfig
-from gblend.config.rules import STACK_SUM, UNTRAINED_START
+from gblend.config.automatic_rules import STACK_SUM, UNTRAINED_START
 from gblend.config.settings import differing_settings, with_settings
 from gblend.config.versions import BASE_RECIPE, VERSION_KEY
 from gblend.data.dataset_summary import summarize_dataset
@@ -19,6 +19,7 @@ from gblend.report.run_report import render_report
 from gblend.report.sample_clips import load_predictions, load_samples, predicting_run
 from gblend.results.class_coverage import class_coverage_notes
 from gblend.results.comparison import ComparisonResult
+from gblend.results.run_notes import annotation_notes
 from gblend.runs.finished_runs import FinishedRun
 from gblend.runs.identity.dataset_location import find_dataset
 from gblend.runs.identity.run_files import ANNOTATIONS, ANNOTATIONS_FILE, MEASURE_BY, PREDICT_BY
@@ -113,18 +114,7 @@ def _difference_notes(runs: Sequence[FinishedRun]) -> list[str]:
 
     The main predictor does not count, because a table uses the same one for all runs.
     """
-    notes = []
-    versions: dict[tuple[str, str], set[str]] = {}
-    for run in runs:
-        if run.config.get(ANNOTATIONS):
-            column = run.result.fold.partition("=")[0]
-            versions.setdefault((run.config["data"], column), set()).add(run.config[ANNOTATIONS])
-    corrected = any(len(of_data) > 1 for of_data in versions.values())
-    if corrected:
-        notes.append(
-            "These runs were trained on different versions of the annotations (labels, groups or splits), so their "
-            f"scores do not compare methods. {_versions_text(runs)}"
-        )
+    corrected = bool(annotation_notes(runs))
     # Every fold has other clips to train on.
     of_data = {"data_fingerprint"} if corrected or any(run.result.fold for run in runs) else set()
     ignored = {
@@ -154,20 +144,11 @@ def _difference_notes(runs: Sequence[FinishedRun]) -> list[str]:
     if any(not (one <= other or other <= one) for one, other in combinations(folds.values(), 2)):
         differing.append("fold")
     if not differing:
-        return notes
+        return []
     return [
-        *notes,
         f"These runs differ in {', '.join(differing)}, not only in method and seed. So the differences between "
         "their scores are not due to the methods alone.",
     ]
-
-
-def _versions_text(runs: Sequence[FinishedRun]) -> str:
-    """Report which runs were trained on which version of the annotations."""
-    names: dict[str, list[str]] = {}
-    for run in runs:
-        names.setdefault(run.config.get(ANNOTATIONS) or "unknown", []).append(run.name)
-    return " ".join(f"Version {version}: {', '.join(of_version)}." for version, of_version in names.items())
 
 
 def data_of(runs: Sequence[FinishedRun]) -> str:

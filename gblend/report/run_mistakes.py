@@ -4,7 +4,6 @@ from dataclasses import dataclass, replace
 
 import numpy as np
 
-from gblend.data.clip_index import resolve_modalities
 from gblend.data.shard_reader import ClipReader
 from gblend.data.split import open_split
 from gblend.data.stored_clip import StoredClip
@@ -12,6 +11,7 @@ from gblend.report.model_report import ShownClip, WrongClip, wrong_clips
 from gblend.report.previews import Previews
 from gblend.results.mistakes import JudgedClips
 from gblend.runs.finished_runs import FinishedRun, main_prediction
+from gblend.runs.identity.dataset_location import modalities_of_run
 from gblend.runs.trained_network import stored_inputs
 from gblend.schemas.heads import FUSED, tasks_by_key
 from gblend.schemas.run import OUTPUTS_FILE
@@ -37,7 +37,7 @@ class TaskMistakes:
 def load_mistakes(run: FinishedRun, data: str, *, split: str) -> list[TaskMistakes]:
     """Return the mistakes of every task whose clips and labels in the dataset are still those that were scored."""
     info, inputs = read_dataset_info(data), stored_inputs(run.directory)
-    modalities = resolve_modalities(info, tuple(run.config.get("modalities") or ()))
+    modalities = modalities_of_run(run.directory, run.config, info)
     missing, fold = run.config.get("missing", "drop"), run.result.fold
     index = open_split(data, info, split, modalities, missing=missing, unlabelled="allow", fold=fold).clips
     clip_ids = list(index.clip_ids)

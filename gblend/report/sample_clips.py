@@ -23,7 +23,7 @@ from PIL import Image
 
 from gblend.config import InputConfig
 from gblend.data.choose_window import choose_window
-from gblend.data.clip_index import ClipIndex, resolve_modalities
+from gblend.data.clip_index import ClipIndex
 from gblend.data.inputs import cut_window, flow_to_pixels, window_spec
 from gblend.data.shard_reader import ClipReader
 from gblend.data.split import open_split
@@ -33,6 +33,7 @@ from gblend.report.page import panel
 from gblend.results.choice import best_method
 from gblend.results.comparison import ComparisonResult
 from gblend.runs.finished_runs import FinishedRun, predictions_of
+from gblend.runs.identity.dataset_location import modalities_of_run
 from gblend.schemas import DatasetInfo, Task
 from gblend.schemas.heads import head_name, tasks_by_key
 from gblend.schemas.run import HOLDOUT_FILE, OUTPUTS_FILE
@@ -210,7 +211,7 @@ def predicting_run(comparison: ComparisonResult) -> FinishedRun | None:
 def load_predictions(run: FinishedRun, data: str, samples: Sequence[SampleClip]) -> SamplePredictions:
     """Read the stored predictions of a run for the sample clips, which come from the dataset ``data``."""
     info = read_dataset_info(data)
-    modalities = resolve_modalities(info, tuple(run.config.get("modalities") or ()))
+    modalities = modalities_of_run(run.directory, run.config, info)
     missing = run.config.get("missing", "drop")
     predictions: dict[str, list[HeadPrediction]] = {}
     sample_ids, trained_on = {sample.clip_id for sample in samples}, set[str]()

@@ -22,7 +22,7 @@ from gblend.runs.finished_runs import FinishedRun
 from gblend.runs.identity.dataset_location import read_location
 from gblend.scoring.head_metrics import metric_text
 from gblend.search.budget import planned_trials
-from gblend.search.choice import choice_notes, read_trial_run
+from gblend.search.choice_without_race import choice_notes, read_trial_run
 from gblend.search.cost import trained_branch_epochs
 from gblend.search.final_comparison import EQUAL, FINAL_DIRECTORY, UNSEARCHED
 from gblend.search.point_text import method_text, point_text, value_text

@@ -9,8 +9,8 @@ from collections.abc import Sequence
 from dataclasses import replace
 from typing import Any
 
+from gblend.config.automatic_rules import STACK_SUM, UNTRAINED_START, idle_rules
 from gblend.config.dotted_names import flag_text
-from gblend.config.rules import STACK_SUM, UNTRAINED_START, idle_rules
 from gblend.config.settings import flatten_settings, with_defaults
 from gblend.config.versions import RIVALS
 from gblend.errors import InputError
@@ -61,7 +61,27 @@ def notes_on(runs: Sequence[FinishedRun]) -> tuple[str, ...]:
         (_, lead, note), *others = shared
         notes.append(f"{lead.format(_count_runs([method for method, *_ in shared]))} {note}" if others else note)
     of_models = notes_on_model(runs, scored=(run.result for run in runs))
+    notes += annotation_notes(runs)
     return (*notes, *noisy_weight_notes(runs), *_rule_notes(runs), *of_models, *class_coverage_notes(runs))
+
+
+def annotation_notes(runs: Sequence[FinishedRun]) -> list[str]:
+    """Return a note if runs on one dataset were trained on different versions of its annotations."""
+    versions: dict[tuple[str, str], set[str]] = {}
+    names: dict[str, list[str]] = {}
+    for run in runs:
+        version = run.config.get(ANNOTATIONS)
+        names.setdefault(version or "unknown", []).append(run.name)
+        if version:
+            column = run.result.fold.partition("=")[0]
+            versions.setdefault((run.config["data"], column), set()).add(version)
+    if all(len(of_data) == 1 for of_data in versions.values()):
+        return []
+    by_version = " ".join(f"Version {version}: {', '.join(of_version)}." for version, of_version in names.items())
+    return [
+        "These runs were trained on different versions of the annotations (labels, groups or splits), so their "
+        f"scores do not compare methods. {by_version}"
+    ]
 
 
 def _rule_notes(runs: Sequence[FinishedRun]) -> list[str]:

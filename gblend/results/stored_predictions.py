@@ -8,7 +8,7 @@ from contextlib import contextmanager
 import numpy as np
 
 from gblend.data.choose_window import CENTRAL, Views
-from gblend.data.clip_index import ClipIndex, resolve_modalities
+from gblend.data.clip_index import ClipIndex
 from gblend.data.fold_notes import fold_notes, rare_class_notes
 from gblend.data.split import open_split
 from gblend.errors import InputError, StoreError
@@ -17,7 +17,7 @@ from gblend.results.differences import ClipPredictions, Scoring
 from gblend.runs.evaluation_files import SplitScores, clip_scores_path, evaluation_path
 from gblend.runs.finished_runs import FinishedRun
 from gblend.runs.fold_clips import as_trained
-from gblend.runs.identity.dataset_location import find_dataset
+from gblend.runs.identity.dataset_location import find_dataset, modalities_of_run
 from gblend.runs.identity.run_files import ANNOTATIONS_FILE
 from gblend.schemas.heads import heads_by_task, tasks_by_key
 from gblend.schemas.run import OUTPUTS_FILE, RunResult
@@ -215,7 +215,7 @@ def _clip_settings(run: FinishedRun) -> tuple[str, ...]:
 def _open_clips(run: FinishedRun, split: str, data: str) -> ClipIndex:
     """Open a split as the run did, with the annotations of that time."""
     info = read_dataset_info(data)
-    modalities = resolve_modalities(info, tuple(run.config.get("modalities") or ()))
+    modalities = modalities_of_run(run.directory, run.config, info)
     info = as_trained(run, data, info)
     missing = run.config.get("missing", "drop")
     return open_split(data, info, split, modalities, missing=missing, unlabelled="allow", fold=run.result.fold).clips

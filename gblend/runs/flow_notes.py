@@ -9,8 +9,8 @@ from collections.abc import Collection, Iterable
 from functools import lru_cache
 
 from gblend.config import TrainConfig
+from gblend.config.automatic_rules import FLOW_FIRST_LAYER, SEGMENT_FLOW, idle_rules
 from gblend.config.model_config import LIBRARIES
-from gblend.config.rules import FLOW_FIRST_LAYER, SEGMENT_FLOW, idle_rules
 from gblend.config.settings import Settings, with_defaults
 from gblend.errors import InputError
 from gblend.methods import modality_of_row, name_in_row

@@ -8,7 +8,7 @@ an epoch repeat each other (``pass_windows``).
 from collections.abc import Collection, Iterable, Sequence
 
 from gblend.config import InputConfig, TrainConfig
-from gblend.config.rules import repeats_windows
+from gblend.config.automatic_rules import repeats_windows
 from gblend.config.settings import Settings, with_defaults
 from gblend.data.batches import steps_per_epoch
 from gblend.data.run_data import RunData

@@ -15,7 +15,7 @@ from functools import partial
 import torch
 
 from gblend.config import ComputeConfig, TrainConfig
-from gblend.config.rules import SEGMENT_FLOW
+from gblend.config.automatic_rules import SEGMENT_FLOW
 from gblend.config.versions import PRECISE_BN, VERSION_KEY, former_rules, unchosen_settings, version_of
 from gblend.data.run_data import RunData, with_segment_flow
 from gblend.errors import InputError

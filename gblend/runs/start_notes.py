@@ -9,7 +9,7 @@ from collections.abc import Iterable
 
 import numpy as np
 
-from gblend.config.rules import UNTRAINED_START
+from gblend.config.automatic_rules import UNTRAINED_START
 from gblend.config.settings import Settings, with_defaults
 from gblend.estimation.untrained_start import starts_from_guessing
 from gblend.runs.finished_runs import FinishedRun

@@ -13,7 +13,7 @@ from typing import Any
 import torch
 
 from gblend.config import InputConfig, TrainConfig
-from gblend.config.rules import SEGMENT_FLOW, idle_rules
+from gblend.config.automatic_rules import SEGMENT_FLOW, idle_rules
 from gblend.config.settings import with_settings
 from gblend.config.versions import former_rules, version_of
 from gblend.data.annotations import fold_of_run, require_same_draw

@@ -9,8 +9,8 @@ from collections.abc import Iterable, Iterator, Sequence
 from dataclasses import dataclass
 
 from gblend.config import TrainConfig
+from gblend.config.automatic_rules import idle_rules
 from gblend.config.model_config import FINE_TUNING
-from gblend.config.rules import idle_rules
 from gblend.methods import Method, RunSpec, find_method, is_custom, with_needed_runs
 from gblend.methods.average import Average
 from gblend.methods.base import Unimodal

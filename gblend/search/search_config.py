@@ -34,9 +34,6 @@ SchedulerName = Literal["asha", "median", "pbt", "none"]
 SAMPLES, SAMPLES_NEAR_RECIPE = 16, 8
 """Default numbers of trials. Fewer are enough near the recipe, which leaves the cost of the others to the race."""
 
-FINAL_SEEDS = (1, 2, 3)
-"""Default seeds of the final comparison."""
-
 CUTTING = ("asha", "median")
 """Schedulers that stop trials."""
 
@@ -80,7 +77,7 @@ class Search:
     race_seeds: tuple[int, ...] = ()
     """Further seeds of that race."""
     final_seeds: tuple[int, ...] = ()
-    """Seeds of the final comparison. Without any, nothing trains after the trials (`gblend.search.choice`)."""
+    """Seeds of the final comparison. Without any, nothing trains after the trials (``choice_without_race.py``)."""
     scales_paper_schedule: bool = True
     """Whether the final comparison scales the paper's super-epochs to the length of the run."""
     settings_version: int = VERSION

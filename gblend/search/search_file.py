@@ -5,7 +5,7 @@ from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, fields, replace
 from typing import Any
 
-from gblend.config.rules import repeats_windows
+from gblend.config.automatic_rules import repeats_windows
 from gblend.config.settings import nest_settings, with_defaults
 from gblend.config.versions import VERSION, VERSION_KEY, former_rules
 from gblend.errors import InputError

@@ -26,7 +26,7 @@ from gblend.runs.evaluation_files import clip_scores_path, read_evaluation
 from gblend.runs.identity.run_files import delete_ray_directories
 from gblend.runs.noisy_weights import noisy_weight_notes
 from gblend.runs.stack_notes import stack_notes
-from gblend.search.choice import has_run, read_trial_run
+from gblend.search.choice_without_race import has_run, read_trial_run
 from gblend.search.final_comparison import UNSEARCHED, WINNER
 from gblend.search.point_text import method_text
 from gblend.search.search_config import Search

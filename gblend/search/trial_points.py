@@ -5,9 +5,9 @@ from collections.abc import Mapping, Sequence
 from typing import Any
 
 from gblend.config import TrainConfig
+from gblend.config.automatic_rules import RULES
 from gblend.config.custom_code import require_importable
 from gblend.config.dotted_names import flag_text
-from gblend.config.rules import RULES
 from gblend.config.settings import changed_settings, flatten_settings, setting_differences
 from gblend.data.run_data import HOLDOUT_SPLIT
 from gblend.errors import InputError

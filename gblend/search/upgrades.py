@@ -7,8 +7,8 @@ from collections.abc import Mapping, Sequence
 from functools import cache
 from typing import Any
 
+from gblend.config.automatic_rules import RULES
 from gblend.config.compute_config import GPU_SETTINGS
-from gblend.config.rules import RULES
 from gblend.config.versions import (
     ALWAYS_HASHED,
     HOLDOUT_LIMIT,

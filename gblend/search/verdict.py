@@ -19,7 +19,7 @@ from gblend.runs.noisy_weights import noisy_weight_notes
 from gblend.schemas.heads import FUSED, branches_of
 from gblend.schemas.run import BEST_HEAD, MEAN, STACK, RunResult
 from gblend.scoring.head_metrics import metric_text
-from gblend.search.choice import Choice
+from gblend.search.choice_without_race import Choice
 from gblend.search.final_comparison import EQUAL, PAPER_SCHEDULE, RECIPE, UNSEARCHED, WINNER, paper_label
 from gblend.search.point_text import with_point
 from gblend.search.race import AS_GOOD, RECIPE_TRIAL

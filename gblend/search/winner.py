@@ -5,7 +5,7 @@ from dataclasses import dataclass
 from typing import Any
 
 from gblend.errors import InputError
-from gblend.search.choice import Choice, recipe_trial
+from gblend.search.choice_without_race import Choice, recipe_trial
 from gblend.search.final_comparison import WINNER
 from gblend.search.race import RECIPE_TRIAL, Race, cheapest_as_good
 from gblend.search.search_file import read_search

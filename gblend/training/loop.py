@@ -20,7 +20,7 @@ import torch
 from torch import Tensor
 
 from gblend.config import TrainConfig
-from gblend.config.rules import repeats_windows
+from gblend.config.automatic_rules import repeats_windows
 from gblend.data.batches import MIN_CLIPS, Batch, batch_sizes, passes_per_epoch, training_batches, training_loader
 from gblend.data.inputs import to_inputs
 from gblend.data.randomness import ALL_RANKS, preserve_random_state, seed_generators, seed_of

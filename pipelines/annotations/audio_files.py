@@ -21,7 +21,6 @@ import numpy as np
 import pyarrow as pa
 
 from gblend.pipelines.annotations.columns import pc, to_array, to_mask
-from gblend.pipelines.annotations.files import VIDEO_EXTENSIONS, are_audio, are_media
 from gblend.pipelines.annotations.match_files import (
     base_names,
     find_paths,
@@ -30,6 +29,7 @@ from gblend.pipelines.annotations.match_files import (
     parent_folders,
     without_extensions,
 )
+from gblend.pipelines.annotations.media_extensions import VIDEO_EXTENSIONS, are_audio, are_media
 from gblend.pipelines.annotations.table import OWN_PREFIX, Annotations
 from gblend.pipelines.annotations.text_files import counted
 from gblend.pipelines.media.names import are_frame_folders

@@ -15,9 +15,9 @@ import pyarrow as pa
 
 from gblend.errors import InputError
 from gblend.pipelines.annotations.columns import pc, release_memory, to_array, to_mask
-from gblend.pipelines.annotations.files import MEDIA_EXTENSIONS, are_audio, explain_files, media_paths
 from gblend.pipelines.annotations.frame_folders import explain_frames
 from gblend.pipelines.annotations.match_files import stems
+from gblend.pipelines.annotations.media_extensions import MEDIA_EXTENSIONS, are_audio, explain_files, media_paths
 from gblend.pipelines.annotations.table import Annotations
 
 FileContents = Literal["clips", "sources"]

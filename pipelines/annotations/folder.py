@@ -17,7 +17,10 @@ from gblend.errors import InputError, shorten
 from gblend.pipelines.annotations.audio_files import clips_and_folders
 from gblend.pipelines.annotations.class_names import class_names
 from gblend.pipelines.annotations.columns import pc
-from gblend.pipelines.annotations.files import (
+from gblend.pipelines.annotations.frame_folders import ADD_RATE, explain_frames, lie_beside_flow
+from gblend.pipelines.annotations.frame_views import Views, find_views, other_views
+from gblend.pipelines.annotations.match_files import parent_folders, stems
+from gblend.pipelines.annotations.media_extensions import (
     are_audio,
     are_media,
     clip_paths,
@@ -26,14 +29,11 @@ from gblend.pipelines.annotations.files import (
     explain_left_out,
     to_paths,
 )
-from gblend.pipelines.annotations.frame_folders import ADD_RATE, explain_frames, lie_beside_flow
-from gblend.pipelines.annotations.match_files import parent_folders, stems
 from gblend.pipelines.annotations.notes import LeftOutNote, SplitNote
 from gblend.pipelines.annotations.source_names import are_frames, join_groups, source_names
 from gblend.pipelines.annotations.splits import check_shares, draw_splits, splits_of_folders
 from gblend.pipelines.annotations.table import Annotations, clip_table, draw_validation
 from gblend.pipelines.annotations.text_files import counted
-from gblend.pipelines.annotations.views import Views, find_views, other_views
 from gblend.pipelines.media.names import IMAGE_EXTENSIONS, are_frame_folders, split_source
 from gblend.pipelines.settings import TENSOR_EXTENSIONS
 from gblend.schemas.tables import SPLITS

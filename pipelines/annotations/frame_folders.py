@@ -16,7 +16,9 @@ import pyarrow as pa
 
 from gblend.errors import InputError
 from gblend.pipelines.annotations.columns import pc
-from gblend.pipelines.annotations.files import (
+from gblend.pipelines.annotations.frame_views import is_view
+from gblend.pipelines.annotations.match_files import base_names
+from gblend.pipelines.annotations.media_extensions import (
     FLOW_IS_COMPUTED,
     HIDDEN,
     VIDEO_EXTENSIONS,
@@ -24,8 +26,6 @@ from gblend.pipelines.annotations.files import (
     are_media,
     is_utf8,
 )
-from gblend.pipelines.annotations.match_files import base_names
-from gblend.pipelines.annotations.views import is_view
 from gblend.pipelines.media.frame_names import find_frames
 from gblend.pipelines.media.names import IMAGE_EXTENSIONS
 

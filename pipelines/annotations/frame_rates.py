@@ -13,8 +13,8 @@ import pyarrow as pa
 from gblend.errors import InputError
 from gblend.pipelines.annotations.column_names import RATE_NAMES
 from gblend.pipelines.annotations.columns import pc, to_array, to_mask
-from gblend.pipelines.annotations.files import are_media
 from gblend.pipelines.annotations.match_files import base_names, to_plain_paths
+from gblend.pipelines.annotations.media_extensions import are_media
 from gblend.pipelines.annotations.table import OWN_PREFIX, Annotations
 from gblend.pipelines.annotations.text_files import BadRow, plain_name
 from gblend.pipelines.annotations.times import has_decimal_comma, to_seconds

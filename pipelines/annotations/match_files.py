@@ -25,7 +25,7 @@ import numpy as np
 import pyarrow as pa
 
 from gblend.pipelines.annotations.columns import pc, release_memory, to_array, to_mask
-from gblend.pipelines.annotations.files import MEDIA_EXTENSIONS, are_audio, are_media, media_paths, to_paths
+from gblend.pipelines.annotations.media_extensions import MEDIA_EXTENSIONS, are_audio, are_media, media_paths, to_paths
 from gblend.pipelines.annotations.splits import SPLIT_ALIASES
 from gblend.pipelines.annotations.table import Annotations
 from gblend.pipelines.media.names import are_frame_folders

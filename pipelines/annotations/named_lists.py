@@ -7,7 +7,7 @@ from typing import Any
 import pyarrow as pa
 
 from gblend.errors import InputError
-from gblend.pipelines.annotations.files import are_hidden
+from gblend.pipelines.annotations.media_extensions import are_hidden
 from gblend.pipelines.media.root import MediaRoot
 from gblend.storage.files import list_directory
 

@@ -8,7 +8,7 @@ source in three ways:
 - They end in numbers that start anew for every name: ``party_001``, ``party_002``, ``beach_001``. Numbers can also just
   count the videos of a class, so this needs at least `MIN_SOURCES` names in every folder.
 
-Folders of frames may also be views of one video, which `gblend.pipelines.annotations.views` finds.
+Folders of frames may also be views of one video, which `gblend.pipelines.annotations.frame_views` finds.
 
 People also sort copies of a file into two classes or splits, which `gblend.pipelines.media.copies` finds.
 """

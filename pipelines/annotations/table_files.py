@@ -17,9 +17,9 @@ import pyarrow.parquet as pq
 from gblend.errors import InputError, shorten
 from gblend.pipelines.annotations.column_names import Columns, is_column_name, is_path_name
 from gblend.pipelines.annotations.columns import is_list, pc
-from gblend.pipelines.annotations.files import IMAGES_AND_GIF, MEDIA_EXTENSIONS, MEDIA_INSIDE
 from gblend.pipelines.annotations.json_text import DECODER, parse_json, without_lone_surrogates
 from gblend.pipelines.annotations.labels import LABEL_SEPARATOR, NO_CLASS, join_labels
+from gblend.pipelines.annotations.media_extensions import IMAGES_AND_GIF, MEDIA_EXTENSIONS, MEDIA_INSIDE
 from gblend.pipelines.annotations.ray_tensors import schema_with_lists, tensors_as_lists
 from gblend.pipelines.annotations.table import OWN_PREFIX
 from gblend.pipelines.annotations.text_files import (

@@ -11,7 +11,7 @@ import pyarrow as pa
 
 from gblend.errors import InputError
 from gblend.pipelines.annotations.events.text_forms import is_audacity, is_subtitles, read_subtitles
-from gblend.pipelines.annotations.files import are_hidden
+from gblend.pipelines.annotations.media_extensions import are_hidden
 from gblend.pipelines.annotations.table import OWN_PREFIX, Annotations
 from gblend.pipelines.annotations.text_files import find_encoding
 from gblend.pipelines.decoding.errors import DecodeError, MissingFileError

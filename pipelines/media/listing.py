@@ -15,8 +15,8 @@ import pyarrow as pa
 
 from gblend.errors import shorten
 from gblend.pipelines.annotations.column_names import find_table_columns
-from gblend.pipelines.annotations.files import HIDDEN, clip_paths, is_media, is_utf8
 from gblend.pipelines.annotations.frame_folders import FrameFolders
+from gblend.pipelines.annotations.media_extensions import HIDDEN, clip_paths, is_media, is_utf8
 from gblend.pipelines.annotations.table_files import open_table, to_text
 from gblend.pipelines.media.copies import MAX_ENTRIES
 from gblend.pipelines.media.local_tree import PassedOver, walk

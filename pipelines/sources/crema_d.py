@@ -12,9 +12,9 @@ from typing import Any, Literal
 
 from gblend.errors import InputError
 from gblend.pipelines.annotations.clip_list import ClipList, ListedClip
-from gblend.pipelines.annotations.files import to_paths
 from gblend.pipelines.annotations.frame_folders import explain_frames
 from gblend.pipelines.annotations.match_files import media_names
+from gblend.pipelines.annotations.media_extensions import to_paths
 from gblend.pipelines.annotations.named_lists import pick_files
 from gblend.pipelines.annotations.splits import split_from_filename, splits_of_actors
 from gblend.pipelines.annotations.table import Annotations, BadRows

@@ -7,7 +7,8 @@ from itertools import chain, islice
 import pyarrow as pa
 
 from gblend.errors import InputError, shorten
-from gblend.pipelines.annotations.files import (
+from gblend.pipelines.annotations.match_files import base_names, parent_folders, stems
+from gblend.pipelines.annotations.media_extensions import (
     ARCHIVE_EXTENSIONS,
     are_clips,
     are_media,
@@ -15,7 +16,6 @@ from gblend.pipelines.annotations.files import (
     explain_files,
     is_utf8,
 )
-from gblend.pipelines.annotations.match_files import base_names, parent_folders, stems
 from gblend.pipelines.manifest_report import ManifestReport
 from gblend.pipelines.media.listing import Listing, list_root
 from gblend.pipelines.media.local_tree import PassedOver, walk

@@ -14,7 +14,7 @@ from functools import partial
 from typing import Any, Literal
 
 from gblend.pipelines.annotations.clip_list import ClipList, ListedClip, dict_rows
-from gblend.pipelines.annotations.files import media_paths, to_paths
+from gblend.pipelines.annotations.media_extensions import media_paths, to_paths
 from gblend.pipelines.annotations.named_lists import pick_files
 from gblend.pipelines.annotations.splits import named_split
 from gblend.pipelines.annotations.table import Annotations, BadRows

@@ -13,7 +13,7 @@ import gblend as gb
 from gblend.data.run_data import HOLDOUT_SPLIT
 from gblend.schemas.run import OUTPUTS_FILE
 from gblend.scoring.head_outputs import HeadOutputs, save_outputs
-from gblend.search.choice import choose
+from gblend.search.choice_without_race import choose
 from gblend.search.trial_config import TrialConfig
 from gblend.search.trial_results import Trial, TrialEpoch
 from gblend.storage.documents import to_json, write_json

@@ -11,7 +11,7 @@ from typing import Literal, get_args, get_origin
 
 import pytest
 
-from gblend.config.rules import RULES
+from gblend.config.automatic_rules import RULES
 from gblend.config.settings import setting_names
 from gblend.methods.names import BUILT_IN
 from tests.support.cases import share

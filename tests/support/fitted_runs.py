@@ -3,7 +3,7 @@
 import json
 
 import gblend as gb
-from gblend.config.rules import RULES
+from gblend.config.automatic_rules import RULES
 from gblend.config.settings import flatten_settings, nest_settings
 from gblend.runs.finished_runs import read_run
 from tests.support.encoder_kinds import KINDS

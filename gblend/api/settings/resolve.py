@@ -36,10 +36,10 @@ from gblend.api.settings.weight_settings import (
     with_width_of_audio_weights,
 )
 from gblend.config import ComputeConfig, TrainConfig
+from gblend.config.automatic_rules import RULES_WITHOUT_FLAG
 from gblend.config.compute_config import GPU_SETTINGS
 from gblend.config.model_config import AFTER_REGRESSION
 from gblend.config.origins import Origin, TracedConfig
-from gblend.config.rules import RULES_WITHOUT_FLAG
 from gblend.config.settings import Settings, setting_of, settings_to_repeat, to_flags
 from gblend.config.stored_recipe import StoredRecipe
 from gblend.config.train_config import Auto

@@ -14,7 +14,7 @@ import pyarrow as pa
 
 from gblend.errors import StoreError
 from gblend.pipelines.annotations.audio_files import audio_beside
-from gblend.pipelines.annotations.files import is_utf8
+from gblend.pipelines.annotations.media_extensions import is_utf8
 from gblend.pipelines.decoding.clip_types import AudioFile, EncodedClip
 from gblend.storage.files import list_directory
 from gblend.storage.store_errors import is_refused

@@ -12,7 +12,7 @@ from hashlib import sha256
 from itertools import chain
 
 from gblend.inference.inputs.sources import Source
-from gblend.pipelines.annotations.files import is_media
+from gblend.pipelines.annotations.media_extensions import is_media
 from gblend.pipelines.media.digests import Digest, FileVersion
 from gblend.pipelines.media.root import MediaEntry, MediaRoot
 from gblend.storage.files import REQUESTS_IN_FLIGHT

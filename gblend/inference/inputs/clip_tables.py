@@ -18,10 +18,10 @@ from gblend.inference.inputs.sources import Source
 from gblend.pipelines.annotations.audio_files import folders_near, pair_audio, pairs_by_stem
 from gblend.pipelines.annotations.column_names import COMMON_NAMES
 from gblend.pipelines.annotations.columns import empty_to_null, pc, to_array
-from gblend.pipelines.annotations.files import VIDEO_EXTENSIONS, are_media
 from gblend.pipelines.annotations.frame_folders import explain_frames
 from gblend.pipelines.annotations.frame_rates import folders_of_table, frame_rates
 from gblend.pipelines.annotations.match_files import match_files, to_plain_paths, without_root
+from gblend.pipelines.annotations.media_extensions import VIDEO_EXTENSIONS, are_media
 from gblend.pipelines.annotations.notes import ColumnsNote
 from gblend.pipelines.annotations.table import OWN_PREFIX, AnnotationRows, Annotations, clip_table
 from gblend.pipelines.annotations.table_spans import check_units, check_unread_times, read_spans

@@ -19,7 +19,9 @@ import pyarrow as pa
 from gblend.errors import InputError, shorten
 from gblend.inference.inputs.audio_beside import AudioFinder, AudioLookup, names_in_store
 from gblend.pipelines.annotations.audio_files import audio_beside, lie_beside_video
-from gblend.pipelines.annotations.files import (
+from gblend.pipelines.annotations.frame_folders import explain_frames, lie_beside_flow
+from gblend.pipelines.annotations.match_files import index_in, without_extensions
+from gblend.pipelines.annotations.media_extensions import (
     IMAGES_AND_GIF,
     MEDIA_EXTENSIONS,
     VIDEO_EXTENSIONS,
@@ -31,8 +33,6 @@ from gblend.pipelines.annotations.files import (
     is_utf8,
     media_paths,
 )
-from gblend.pipelines.annotations.frame_folders import explain_frames, lie_beside_flow
-from gblend.pipelines.annotations.match_files import index_in, without_extensions
 from gblend.pipelines.annotations.source_names import are_frames
 from gblend.pipelines.annotations.text_beside import ENDINGS
 from gblend.pipelines.decoding.clip_types import AudioFile, ClipFailure

@@ -16,11 +16,12 @@ from dataclasses import asdict, dataclass, replace
 from typing import Any
 
 from gblend.config.data_basis import DataBasis
+from gblend.data.clip_index import resolve_modalities
 from gblend.data.fingerprints import ClipsIdentity
 from gblend.data.run_data import RunData
 from gblend.data.run_dataset_info import RunDatasetInfo
 from gblend.errors import InputError, StoreError
-from gblend.schemas import FeatureSpec
+from gblend.schemas import DatasetInfo, FeatureSpec
 from gblend.schemas.layout import DATASET_FILE
 from gblend.schemas.run import CONFIG_FILE, DATA_FILE, INPUTS_FILE
 from gblend.storage.dataset_files import read_dataset_info
@@ -120,6 +121,15 @@ def find_dataset(run: str, settings: Mapping[str, Any]) -> str:
         f"the dataset of {run} has moved or was deleted: it is no longer at {before.path}; name its new place with "
         f"--data{example}"
     )
+
+
+def modalities_of_run(run: str, settings: Mapping[str, Any], info: DatasetInfo) -> tuple[str, ...]:
+    """Return the modalities by which a finished run has chosen its clips. Its dataset may have got others since."""
+    named = tuple(settings.get("modalities") or ())
+    if not named:
+        location = read_location(run, settings)
+        named = location.basis.modalities if location.basis else tuple(location.checksums)
+    return resolve_modalities(info, named)
 
 
 def features_of_run(run: str) -> FeatureSpec:

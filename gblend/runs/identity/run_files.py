@@ -6,8 +6,8 @@ from dataclasses import dataclass
 from typing import Any, TypeVar
 
 from gblend.config import TrainConfig
+from gblend.config.automatic_rules import RULES
 from gblend.config.roles import Role, names_with
-from gblend.config.rules import RULES
 from gblend.config.settings import flatten_settings, settings_to_repeat
 from gblend.config.versions import VERSION, VERSION_KEY, version_of
 from gblend.data.annotations import is_usable_table

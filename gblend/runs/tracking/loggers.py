@@ -25,9 +25,9 @@ from typing import Any
 
 from gblend.errors import InputError
 from gblend.runs.tracking.curves import Record, curve_points
-from gblend.runs.tracking.event_files import TensorBoard
 from gblend.runs.tracking.log_service import LogService, ServiceRunIds
 from gblend.runs.tracking.mlflow_log import MLflow, create_parent
+from gblend.runs.tracking.tensorboard_files import TensorBoard
 from gblend.runs.tracking.wandb_log import WeightsAndBiases
 from gblend.schemas.run import EpochRecord, RunResult
 from gblend.schemas.steps import StepRecord

@@ -13,8 +13,8 @@ from typing import Any
 from gblend.errors import InputError
 from gblend.pipelines.annotations.events.video_names import is_other_format, path_of
 from gblend.pipelines.annotations.events.videos import LABEL_STUDIO_RATE, EventList, Mark, SourceVideos
-from gblend.pipelines.annotations.files import AUDIO_EXTENSIONS, is_media
 from gblend.pipelines.annotations.json_text import parse_json
+from gblend.pipelines.annotations.media_extensions import AUDIO_EXTENSIONS, is_media
 from gblend.pipelines.annotations.splits import canonical_split
 from gblend.pipelines.annotations.text_files import BadRow, counted, plain_name
 from gblend.pipelines.annotations.times import time_meaning, to_seconds

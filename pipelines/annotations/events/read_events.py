@@ -21,8 +21,8 @@ from gblend.pipelines.annotations.events.text_forms import (
 from gblend.pipelines.annotations.events.unread_forms import refuse_unread_form
 from gblend.pipelines.annotations.events.videos import EventList, SourceVideos, place_segments
 from gblend.pipelines.annotations.events.xml_forms import parse_xml, read_cvat, read_elan
-from gblend.pipelines.annotations.files import are_media
 from gblend.pipelines.annotations.json_text import parse_json
+from gblend.pipelines.annotations.media_extensions import are_media
 from gblend.pipelines.annotations.notes import ColumnsNote
 from gblend.pipelines.annotations.splits import named_split
 from gblend.pipelines.annotations.table import BadRows, check_bad_rows

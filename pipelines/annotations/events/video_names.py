@@ -22,7 +22,7 @@ from unicodedata import normalize
 from urllib.parse import parse_qs, unquote
 
 from gblend.errors import shorten
-from gblend.pipelines.annotations.files import AUDIO_EXTENSIONS, MEDIA_EXTENSIONS, is_media
+from gblend.pipelines.annotations.media_extensions import AUDIO_EXTENSIONS, MEDIA_EXTENSIONS, is_media
 from gblend.pipelines.media.names import is_frame_folder, split_source
 
 UPLOADED = r"[0-9a-f]{8}-(?=.)"

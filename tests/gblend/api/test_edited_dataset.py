@@ -10,6 +10,8 @@ import pytest
 import gblend as gb
 from gblend.api.settings.resolve import resolve_config
 from gblend.data.run_data import pinned
+from gblend.report.run_mistakes import load_mistakes
+from gblend.runs.finished_runs import read_run
 from gblend.schemas import LogmelSpec, RgbSpec
 from tests.support.edited_datasets import (
     HERE,
@@ -21,6 +23,7 @@ from tests.support.edited_datasets import (
     read_clips,
     stop_after,
 )
+from tests.support.media import gray_level, steady, write_media
 from tests.support.one_process import write_in_one_process
 
 
@@ -217,3 +220,24 @@ def test_a_stopped_run_keeps_its_modalities(videos, is_former, lines):
     videos.rgb = RgbSpec(fps=5.0, short_side_px=16)
     with pytest.raises(gb.InputError, match="features of the dataset have changed"):
         gb.fit(videos.store(on_change="redo"), ON_FRAMES.with_settings({"modalities": ()}), out="run", compute=HERE)
+
+
+@pytest.mark.slow
+def test_a_printed_comparison_says_that_its_runs_had_other_labels(features):
+    def compare(method):
+        return gb.compare(features.store(), ON_FEATURES, methods=[method], seeds=[0], out="comparison", compute=HERE)
+
+    note = "different versions of the annotations"
+    assert note not in " ".join(str(compare("uni:pose")).split())
+    features.rows["clip01"]["label"] = "day"
+    compare("linear")
+    assert note in " ".join(str(gb.load_comparison("comparison")).split())
+
+
+@pytest.mark.slow
+def test_a_finished_run_has_its_clips_after_a_modality_was_added_that_some_lack(videos):
+    write_media(videos.file("clip10"), pts_s=steady(0.4, fps=10.0), image=lambda _: gray_level(20, height=16, width=16))
+    run = gb.fit(videos.store(), ON_FRAMES, out="run", compute=HERE)
+    videos.modalities += ("logmel",)
+    (mistakes,) = load_mistakes(read_run(run.path), videos.store().path, split="test")
+    assert mistakes.clips == 4

@@ -1,7 +1,7 @@
 import numpy as np
 
+from gblend.inspection.clip_differences import Signature
 from gblend.inspection.fixed_cameras import is_surely_copy
-from gblend.inspection.signatures import Signature
 
 
 def test_a_take_of_another_length_is_no_copy_and_hides_none():

@@ -4,8 +4,8 @@ import cv2
 import numpy as np
 import pytest
 
+from gblend.inspection.clip_differences import Signature
 from gblend.inspection.near_duplicates import alike_sets
-from gblend.inspection.signatures import Signature
 from tests.support.camera_videos import passing_object
 
 COPIES = {

@@ -6,7 +6,7 @@ import pytest
 from PIL import ExifTags, Image
 
 import gblend as gb
-from gblend.automl.checks import length_to_loop_s
+from gblend.automl.clip_checks import length_to_loop_s
 from gblend.data.clip_contents import read_contents
 from gblend.data.clip_index import read_index
 from gblend.inspection.file_properties import are_portrait, file_properties

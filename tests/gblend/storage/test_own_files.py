@@ -7,7 +7,7 @@ import pytest
 
 import gblend
 from gblend.runs.identity.run_files import delete_ray_directories
-from gblend.runs.tracking.event_files import TensorBoard
+from gblend.runs.tracking.tensorboard_files import TensorBoard
 from gblend.storage.files import Store
 from gblend.storage.own_files import delete_own
 from tests.support.media import tone, write_media

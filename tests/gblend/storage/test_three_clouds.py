@@ -19,7 +19,7 @@ from gblend.errors import StoreError
 from gblend.pipelines.decoding.errors import MissingFileError, NotAFileError, UnavailableError
 from gblend.pipelines.media.root import MediaRoot
 from gblend.runs.checkpoints import CheckpointManager
-from gblend.runs.tracking.event_files import TensorBoard
+from gblend.runs.tracking.tensorboard_files import TensorBoard
 from gblend.storage.files import Store
 from gblend.storage.open_file import open_file
 from gblend.storage.outputs import claim_output, require_writable_file
@@ -109,7 +109,7 @@ def test_a_forked_process_reads_on(store):
 
 
 def test_curves_have_all_points(store, tmp_path, monkeypatch):
-    monkeypatch.setattr("gblend.runs.tracking.event_files.FILE_BYTES", 150)
+    monkeypatch.setattr("gblend.runs.tracking.tensorboard_files.FILE_BYTES", 150)
     curves = TensorBoard(store.url)
     for step in range(7):
         curves.write_step(step, {"loss": step / 2})

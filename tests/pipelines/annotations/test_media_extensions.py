@@ -9,8 +9,12 @@ import pyarrow as pa
 import pytest
 
 from gblend.pipelines.annotations.columns import make_clip_ids
-from gblend.pipelines.annotations.files import AUDIO_EXTENSIONS_BY_FORMAT, VIDEO_EXTENSIONS_BY_FORMAT, is_media
 from gblend.pipelines.annotations.folder import from_folder
+from gblend.pipelines.annotations.media_extensions import (
+    AUDIO_EXTENSIONS_BY_FORMAT,
+    VIDEO_EXTENSIONS_BY_FORMAT,
+    is_media,
+)
 from gblend.pipelines.annotations.named_lists import pick_files
 from gblend.pipelines.build_manifest import build_manifest
 from gblend.pipelines.decoding.media_file import SAFE_OPTIONS

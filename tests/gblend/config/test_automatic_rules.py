@@ -3,7 +3,7 @@
 import pytest
 
 import gblend as gb
-from gblend.config.rules import RULES, RULES_WITHOUT_FLAG, idle_rules, repeats_windows
+from gblend.config.automatic_rules import RULES, RULES_WITHOUT_FLAG, idle_rules, repeats_windows
 from gblend.config.settings import setting_of
 from gblend.config.versions import VERSION, former_rules
 
