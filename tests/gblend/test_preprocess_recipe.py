@@ -69,6 +69,12 @@ def test_a_recipe_stands_for_flags(flags, meaning, monkeypatch, capsys):
     assert by_recipe | {"recipe": ""} == by_flags
 
 
+def test_a_command_with_frames_is_parsed_without_a_request_to_its_output(monkeypatch, capsys):
+    monkeypatch.setattr("gblend.api.settings.recipe_dataset.find_dataset_info", pytest.fail)
+    flags = ("--recipe kinetics-r3d50", "--recipe pretrained", "--recipe epic-csn152 --modalities rgb flow")
+    assert len(assert_taken([command("/shared", "/shared/data", each) for each in flags], monkeypatch, capsys)) == 3
+
+
 def test_a_recipe_without_media_is_refused(root, tmp_path, capsys):
     assert main(command(root, tmp_path / "data", "--recipe features")) == 1
     assert "reads no frames, flow or audio" in capsys.readouterr().err

@@ -89,7 +89,8 @@ def dataset_of_recipe(recipe: Recipe, modalities: Sequence[str] = (), *, out: st
             f"the recipe {config.name} reads no frames, flow or audio, so it does not tell what to decode; leave "
             "--recipe out, or name a recipe or a run that reads media"
         )
-    info = find_dataset_info(out) if out else None
+    # Audio that joins a dataset with frames must repeat how these are sampled. No other job asks the store here.
+    info = find_dataset_info(out) if out and modalities and VISUAL.isdisjoint(modalities) else None
     has_frames = info is not None and not VISUAL.isdisjoint(info.features.modalities)
     settings = preprocess_settings(config, modalities, has_frames=has_frames)
     dotted = {name if name.startswith("limits.") else f"features.{name}": value for name, value in settings.items()}
