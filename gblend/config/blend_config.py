@@ -25,6 +25,10 @@ class Unnamed(float):
     Anywhere else it is a plain number. Naming the setting replaces it by a ``float``, even by one of the same value.
     """
 
+    def __deepcopy__(self, memo: dict[int, object]) -> float:
+        """Give `dataclasses.asdict` a number that YAML and ``torch.load`` accept."""
+        return float(self)
+
 
 @dataclass(frozen=True, kw_only=True, slots=True)
 class BlendConfig:
@@ -117,6 +121,10 @@ class BlendConfig:
     """Factor gamma of ``mmpareto`` for the gradients of encoders. Adam cancels it."""
     teacher_strength: float = 10.0
     """Weight lambda of ``umt`` for the distance to the features of unimodal models."""
+
+    def __deepcopy__(self, memo: dict[int, object]) -> "BlendConfig":
+        """Keep `Unnamed` values. All fields are immutable."""
+        return self
 
     def __post_init__(self) -> None:
         require(0.0 <= self.holdout_share < 0.5, "blend.holdout_share", "in [0, 0.5)", self.holdout_share)

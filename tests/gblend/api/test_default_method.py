@@ -19,8 +19,9 @@ def default_method(folder, config):
 
 
 @pytest.mark.parametrize("recipe", RECIPES)
-def test_on_frames_and_audio_it_is_the_same_for_every_recipe(tmp_path, recipe):
-    assert default_method(tmp_path, RECIPES[recipe]().with_settings({"modalities": ["rgb", "logmel"]})) == "equal"
+def test_on_frames_and_audio_it_is_online_only_for_the_datasets_of_the_paper(tmp_path, recipe):
+    expected = "online" if recipe in ("kinetics-r3d50", "audioset-r3d50", "epic-csn152") else "equal"
+    assert default_method(tmp_path, RECIPES[recipe]().with_settings({"modalities": ["rgb", "logmel"]})) == expected
 
 
 @pytest.mark.parametrize(

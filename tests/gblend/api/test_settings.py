@@ -27,6 +27,7 @@ def planned(monkeypatch):
         raise PlannedError(config, tuple(methods))
 
     monkeypatch.setattr("gblend.api.training.make_plan", stop)
+    monkeypatch.setattr("gblend.api.settings.resolve.check_features", lambda *_: None)  # The frames are tiny.
 
     def plan(call):
         with pytest.raises(PlannedError) as raised:

@@ -48,7 +48,7 @@ def hold(monkeypatch):
     monkeypatch.setenv("RAY_ADDRESS", "head:6379")
     monkeypatch.setattr(ray, "nodes", lambda: [{"NodeID": k, "Alive": True, "Resources": v} for k, v in NODES.items()])
     monkeypatch.setattr(ray, "cluster_resources", lambda: {"CPU": 12.0, "GPU": 3.0})
-    monkeypatch.setattr(RuntimeContext, "get_node_id", lambda _: "a")
+    monkeypatch.setattr(RuntimeContext, "get_node_id", lambda _: "a node whose memory is no limit")
     monkeypatch.setattr(ray, "available_resources", lambda: free)
 
     def hold(**amounts: float) -> None:
