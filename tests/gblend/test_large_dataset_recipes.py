@@ -124,7 +124,7 @@ def test_a_users_name_does_not_stand_for_the_recipe(name, data, tmp_path):
         assert "online" not in default_methods(("rgb", "logmel"), config)
 
 
-@pytest.mark.slow
+@pytest.mark.release
 def test_the_cost_of_a_search_counts_the_passes(data, tmp_path, capsys):
     costs = []
     for passes in (1, 5):

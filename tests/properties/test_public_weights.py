@@ -28,7 +28,8 @@ def test_frames_give_the_features_of_the_library(number, name, data, tmp_path):
     length, height, width = int(torch.randint(3, 10, ())), *torch.randint(33, 48, (2,)).tolist()
     frames = torch.randint(0, 256, (3, length, height, width, 3), dtype=torch.uint8)
     expected = family.publish(file, frames)
-    recipe = ChangedRecipe(recipe=paper_r3d50(), changes=family.model_settings(file) | {"model.fused_hidden": 4})
+    small = {"model.fused_hidden": 4, "input.scale_px": 128, "input.crop_px": 112, "input.jitter_px": ()}
+    recipe = ChangedRecipe(recipe=paper_r3d50(), changes=family.model_settings(file) | small)
     model = resolve_config(recipe, data=data, out=str(tmp_path / "run")).model
     encoder = gb.make_model(("rgb",), 2, model, seed=0).encoders["rgb"].eval()
     with torch.no_grad():
