@@ -31,13 +31,12 @@ def read(run, file):
     return json.loads(Path(run, file).read_text())
 
 
-def test_begun_work_keeps_its_length_and_new_work_gets_that_of_the_manifest(lines):
+def test_begun_work_keeps_its_length_and_new_work_gets_that_of_the_manifest(capsys):
     saved = history_of(Path("stopped"))[:3]
     assert gb.load_run("stopped", unfinished=True).predict(["media/file00.npz"])[0].label == "day"
     for out in ("finished", "stopped"):
         assert main([*TRAIN.split(), out]) == 0
-        assert FORMER in " ".join(lines)
-        lines.clear()
+        assert FORMER in " ".join("".join(capsys.readouterr()).split())
     assert history_of(Path("stopped"))[:3] == saved
     assert read("stopped", "inputs.json") == read("finished", "inputs.json")
     assert read("stopped", "inputs.json")["columns"]["pose"]["shape"] == [20, 3]
@@ -47,7 +46,7 @@ def test_begun_work_keeps_its_length_and_new_work_gets_that_of_the_manifest(line
     )
 
     assert main([*TRAIN.split(), "new"]) == 0
-    assert FORMER not in " ".join(lines)
+    assert FORMER not in " ".join("".join(capsys.readouterr()).split())
     assert read("new", "inputs.json")["columns"]["pose"]["shape"] == [4, 3]
     assert gb.load_run("new").scores["test"] == 1.0
 
