@@ -19,6 +19,7 @@ from torch.utils.data import default_collate
 
 import gblend as gb
 from gblend.config.model_config import Fusion
+from gblend.config.versions import LARGE_DATASET_RECIPES
 from gblend.data.choose_window import Crops
 from gblend.inference.formats import prediction_rows, prediction_table
 from gblend.methods import all_methods, find_method
@@ -39,7 +40,7 @@ HERE = gb.ComputeConfig(in_process=True)
 SETTINGS = get_type_hints(gb.TrainConfig)
 LISTS = {
     "method": all_methods(["video", "audio"]),
-    "recipe": tuple(RECIPES),
+    "recipe": tuple(name for name in RECIPES if name not in LARGE_DATASET_RECIPES),  # They vary paper-r3d50.
     "fusion": get_args(Fusion),
     "tasks": (*get_args(TaskKind), *(f"single+{kind}" for kind in get_args(TaskKind))),
     "missing": (*get_args(SETTINGS["missing"]), "dropout"),
