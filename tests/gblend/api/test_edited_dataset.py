@@ -223,14 +223,16 @@ def test_a_stopped_run_keeps_its_modalities(videos, is_former, lines):
 
 
 @pytest.mark.slow
-def test_a_printed_comparison_says_that_its_runs_had_other_labels(features):
+def test_a_printed_comparison_says_that_its_runs_had_other_labels(videos):
+    videos.modalities += ("logmel",)
+
     def compare(method):
-        return gb.compare(features.store(), ON_FEATURES, methods=[method], seeds=[0], out="comparison", compute=HERE)
+        return gb.compare(videos.store(), ON_FRAMES, methods=[method], seeds=[0], out="comparison", compute=HERE)
 
     note = "different versions of the annotations"
-    assert note not in " ".join(str(compare("uni:pose")).split())
-    features.rows["clip01"]["label"] = "day"
-    compare("linear")
+    assert note not in " ".join(str(compare("uni:rgb")).split())
+    videos.rows["clip01"]["label"] = "day"
+    compare("uni:logmel")
     assert note in " ".join(str(gb.load_comparison("comparison")).split())
 
 

@@ -137,7 +137,8 @@ def test_flow_is_not_normalized_as_frames(started):
     assert [encoder.stem[0].renormalization is None for encoder in encoders.values()] == [False, True]
 
 
-def test_the_log_has_what_is_taken_and_the_windows_that_differ(data, tmp_path, lines):
+def test_the_log_has_what_is_taken_and_the_windows_that_differ(data, tmp_path, lines, monkeypatch):
+    monkeypatch.setattr("gblend.api.settings.resolve.check_features", lambda *_: None)  # The frames are small.
     MMACTION.publish(file := tmp_path / "csn.pth", FRAMES)
     settings = MMACTION.model_settings(file)
     resolve_config(recipe(settings), data=data, out=f"{tmp_path}/run")
