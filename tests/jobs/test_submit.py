@@ -102,30 +102,33 @@ def test_a_job_does_not_wait_for_the_cpu_that_its_entrypoint_holds(job_server, p
 
 CONTROLLER = """
 import sys, time, ray, ray.train.torch
+from ray.util.scheduling_strategies import NodeAffinitySchedulingStrategy
 from gblend.workers.placement import DRIVER_NODE
 from gblend.workers.resources import cluster_nodes
+
+def drive(storage):
+    ray.train.torch.TorchTrainer(lambda: None, run_config=ray.train.RunConfig(storage_path=storage)).fit()
+    job = ray.get_runtime_context().get_job_id()
+    actors = [actor for actor in ray._private.state.actors().values() if actor["JobID"] == job]
+    (controller,) = [actor["Address"]["NodeID"] for actor in actors if actor["ActorClassName"] == "TrainController"]
+    (is_head,) = ["node:__internal_head__" in node for node in cluster_nodes() if DRIVER_NODE in node]
+    return controller, is_head
+
 ray.init()
-if len(sys.argv) == 1:
-    while not (others := [n["NodeID"] for n in ray.nodes() if "node:__internal_head__" not in n["Resources"]]):
-        time.sleep(0.2)
-    print("second node:", others[0])
-    sys.exit()
-ray.train.torch.TorchTrainer(lambda: None, run_config=ray.train.RunConfig(storage_path=sys.argv[1])).fit()
-(controller,) = [a for a in ray._private.state.actors().values() if a["ActorClassName"] == "TrainController"
-                 and a["JobID"] == ray.get_runtime_context().get_job_id()]
-(charged,) = [node["NodeID"] for node, left in zip(ray.nodes(), cluster_nodes()) if DRIVER_NODE in left]
-with open(f"{sys.argv[1]}/nodes.txt", "w") as file:
-    print(controller["Address"]["NodeID"], charged, file=file)
+is_second = lambda node: node["Alive"] and "node:__internal_head__" not in node["Resources"]
+while not (others := [node["NodeID"] for node in ray.nodes() if is_second(node)]):
+    time.sleep(0.2)
+there = NodeAffinitySchedulingStrategy(others[0], soft=False)
+controller, is_head = ray.get(ray.remote(drive).options(num_cpus=0, scheduling_strategy=there).remote(sys.argv[1]))
+print("controller on the second node:", controller == others[0], "head charged:", is_head)
 """
+"""A task stands for a driver on the second node, because every driver on one machine connects to the head."""
 
 
 @pytest.mark.release
 def test_the_controllers_memory_is_charged_to_the_worker_node_that_has_the_driver(job_server, tmp_path):
-    (second,) = re.findall(r"^second node: (\w+)", job_server.ended("-c", CONTROLLER).stdout, flags=re.MULTILINE)
-    selector = f"--entrypoint-label-selector={json.dumps({'ray.io/node-id': second})}"
-    ended = job_server.as_typed(selector, "--", sys.executable, "-c", CONTROLLER, str(tmp_path))
-    assert ended.returncode == 0, ended.stdout + ended.stderr
-    assert (tmp_path / "nodes.txt").read_text().split() == [second, second]
+    ended = job_server.ended("-c", CONTROLLER, str(tmp_path))
+    assert "controller on the second node: True head charged: False" in ended.stdout, ended.stdout + ended.stderr
 
 
 LAB_WITH_A_FILE = """
