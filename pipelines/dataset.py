@@ -124,11 +124,14 @@ def _preprocess(
 
 def _write_final_digests(dataset_plan: DatasetPlan) -> None:
     """Store the digests, and mark the files with outdated clips wherever the next job could not tell that otherwise."""
-    media, outdated = dataset_plan.media, set[str]()
+    media = dataset_plan.media
+    kept, outdated = media.uncompared, set[str]()
     if dataset_plan.config.on_change == "refuse":
-        has_copies = any(plan.copy is not None for plan in dataset_plan.shards)  # They are newer than all files.
-        outdated = {uri for uri in dataset_plan.outdated_files if has_copies or uri not in media.equal}
-    write_digests(dataset_plan.store, media.digests, kept=media.uncompared, outdated=outdated)
+        outdated = set(dataset_plan.outdated_files)
+        if not any(plan.copy is not None for plan in dataset_plan.shards):  # Copies are newer than all files.
+            kept = kept | (outdated & media.alike)  # With their former digests, their times go on deciding.
+            outdated -= media.equal
+    write_digests(dataset_plan.store, media.digests, kept=kept, outdated=outdated)
 
 
 def preview(

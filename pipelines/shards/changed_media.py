@@ -53,6 +53,8 @@ class ComparedMedia:
     """Files with the stored digest."""
     replaced: set[str] = field(default_factory=set)
     """Files with another one."""
+    alike: set[str] = field(default_factory=set)
+    """Files that agree with a stored digest of fewer bytes."""
     uncompared: set[str] = field(default_factory=set)
     """Files of features that could not be read now."""
     cold: set[str] = field(default_factory=set)
@@ -104,6 +106,7 @@ def compare_media(
         outdated={name: rows for name, rows in outdated.items() if rows.files or rows.others},
         equal=compared.equal,
         replaced=compared.replaced,
+        alike=compared.alike,
         uncompared=uncompared,
         corrected=corrected,
         cold={uri for uri, file in listed.items() if file.is_cold},

@@ -28,6 +28,8 @@ class ComparedDigests:
     """Files with exactly the stored digest, and without a mark."""
     replaced: set[str]
     marked: set[str]
+    alike: set[str]
+    """Files that agree with a stored digest of fewer bytes, as earlier releases took it."""
     moved: int
     """Number of files that cannot be compared, because they were in another store."""
 
@@ -41,7 +43,8 @@ def read_digests(store: Store) -> dict[str, Digest]:
 def compare_digests(store: Store, now: Mapping[str, Digest]) -> ComparedDigests:
     """Compare the present digests of some files with the stored ones."""
     texts, marked = _read_texts(store)
-    equal, replaced, moved = set[str](), set[str](), 0
+    equal, replaced, alike = set[str](), set[str](), set[str]()
+    moved = 0
     for uri, text in texts.items():
         if uri not in now:
             continue
@@ -53,7 +56,11 @@ def compare_digests(store: Store, now: Mapping[str, Digest]) -> ComparedDigests:
             moved += 1
         elif differs:
             replaced.add(uri)
-    return ComparedDigests(equal=equal - marked, replaced=replaced, marked=marked & now.keys(), moved=moved)
+        else:
+            alike.add(uri)
+    return ComparedDigests(
+        equal=equal - marked, replaced=replaced, marked=marked & now.keys(), alike=alike, moved=moved
+    )
 
 
 def _read_texts(store: Store) -> tuple[dict[str, str], set[str]]:
