@@ -116,7 +116,8 @@ class RunState:
         return self.train_state.epoch if self.kept_epoch is None else self.kept_epoch
 
     @property
-    def _selection(self) -> ModelSelection:
+    def selection(self) -> ModelSelection:
+        """The rule that chooses the epoch whose model the run keeps."""
         return ModelSelection(config=self.config, method=self.method, has_val="val" in self.data.splits)
 
     @property
@@ -270,11 +271,11 @@ class RunState:
 
     def _select_model(self) -> None:
         """Copy the model that was just measured if the run may end with it, or drop a copy that has lost."""
-        if not self._selection.is_candidate(self.history[-1].epoch):
+        if not self.selection.is_candidate(self.history[-1].epoch):
             return
         model = self.measured.model
         # Worker 0 decides for all, because rounding may differ between machines.
-        chosen = self._selection.epoch_to_keep(self.history)
+        chosen = self.selection.epoch_to_keep(self.history)
         chosen = distributed.broadcast_object(chosen, device=next(model.parameters()).device)
         if chosen is None:
             self.kept_epoch = None

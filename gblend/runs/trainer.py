@@ -25,7 +25,6 @@ from gblend.process.logs import RUN_NOTES
 from gblend.process.phases import phase
 from gblend.runs.divergence import DivergenceCheck
 from gblend.runs.epoch_check import check_epoch
-from gblend.runs.former_members import FormerMembers
 from gblend.runs.head_regression import STATISTICS_BATCHES, fit_heads
 from gblend.runs.history import RunHistory
 from gblend.runs.learning_check import first_judged_epoch
@@ -51,7 +50,7 @@ class _DivergedError(Exception):
 
 
 @dataclass(kw_only=True)
-class Trainer(FormerMembers, RunState):
+class Trainer(RunState):
     """Trains one run. On several workers, all of them call its methods together."""
 
     needed: Mapping[str, str]
@@ -161,7 +160,7 @@ class Trainer(FormerMembers, RunState):
         if self.recorder is not None:
             for line in describe_trained_layers(self.model, self.config.model.encoders):
                 logger.info(f"{self.recorder.progress.title}: {line}")
-        if self._selection.has_fitted_start:
+        if self.selection.has_fitted_start:
             with self.monitor.timing("measuring"):
                 estimate_statistics(self.model, self.data, self.config, max_batches=STATISTICS_BATCHES, seed=self.seed)
         self._fit_heads(self.model)
@@ -215,12 +214,12 @@ class Trainer(FormerMembers, RunState):
             raise _DivergedError
 
     def _measure(self, epoch: int, weights: dict[str, float], learning_rate: float, values: dict[str, float]) -> None:
-        scores_val = self._selection.scores_val(epoch)
+        scores_val = self.selection.scores_val(epoch)
         with self.monitor.timing("measuring"), phase("measurement"):
             record = self.measured.measure(epoch, dict(weights), learning_rate, values, scores_val=scores_val)
         if self.recorder is not None:
             self.recorder.write(record)
-            if epoch > 0 or self._selection.has_fitted_start:
+            if epoch > 0 or self.selection.has_fitted_start:
                 has_holdout = len(self.data.heldout) > 0 and not self.data.trains_on_heldout
                 self.recorder.progress.show_scores(record, epochs=self.config.epochs, has_holdout=has_holdout)
             if epoch == first_judged_epoch(self.config) and (warning := self.learning_warning(epoch)):
@@ -251,7 +250,7 @@ class Trainer(FormerMembers, RunState):
             self.saver.save_if_worthwhile(self)
 
     def _call_after_epoch(self) -> None:
-        if self.is_trained and self._selection.rule != "best":
+        if self.is_trained and self.selection.rule != "best":
             self._return_to_kept_epoch()  # The objective of a trial is the score of the model that it stores.
         if self.after_epoch is not None:
             with self.monitor.timing("measuring"):

@@ -31,7 +31,7 @@ def state_to_resume(checkpoints: CheckpointManager, method: Method, *, title: st
     """Return the newest checkpoint, upgraded to the current keys of `RunState.state_dict`; None if none is usable."""
     if (state := checkpoints.newest()) is None:
         return None
-    if has_no_epochs(state, method):
+    if _has_no_epochs(state, method):
         logger.info(f"{title} starts anew, because the release that began it saved none of its epochs")
         checkpoints.start_anew()
         return None
@@ -42,7 +42,7 @@ def state_to_resume(checkpoints: CheckpointManager, method: Method, *, title: st
     return {APPENDED: [without_prefix(state, "moments")], **hook_buffers, **state, "records": json.dumps(records)}
 
 
-def has_no_epochs(state: State, method: Method) -> bool:
+def _has_no_epochs(state: State, method: Method) -> bool:
     """Return whether a checkpoint comes from `linear+equal` in 0.3.0, which saved none of its training."""
     return isinstance(method, Average) and "fusion.regression.weight" in state["lesson.0.parameters"]
 

@@ -101,6 +101,5 @@ def test_callbacks_can_read_every_documented_member_of_the_trainer(data, tmp_pat
             members.update({name: getattr(trainer, name) for name in names})
 
     train(data, tmp_path, "equal", {"model.head_init": "regression"}, after_epoch=read)
-    flags = [members[name] for name in ("keep_epoch_0", "guards_start", "may_return_to_start", "keeps_best_epoch")]
-    assert flags == ["if-better", True, True, False]
-    assert (len(members), members["checkpoint_every"]) == (65, 200)
+    assert (members["selection"].keep_epoch_0, members["selection"].rule) == ("if-better", "first-or-last")
+    assert (len(members), members["saver"].every_steps) == (53, 200)

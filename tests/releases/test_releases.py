@@ -37,6 +37,17 @@ FORMATS = {
 OLDEST, *BETWEEN, NEWEST = FORMATS
 CHANGED_DEFAULTS = json.loads((ROOT / "tests/changed_defaults.json").read_text())
 
+REMOVED_FLAGS = {"--every", "--shortest", "--over-time", "--no-over-time"}
+REMOVED_NAMES = {
+    f"gblend.runs.trainer.Trainer.{member}"
+    for member in (
+        *("after_overflow", "after_record", "can_resume", "checkpoint_every", "checkpoints", "guards_start"),
+        *("has_fitted_start", "keep_epoch_0", "keeps_best_epoch", "log_every", "may_return_to_start"),
+        *("reporter", "unsaved_steps"),
+    )
+}
+"""What the newest release documents, and the changelog has an upgrade step for. Each release empties both."""
+
 flags_today = functools.cache(interface.flags)
 
 
@@ -95,7 +106,8 @@ def test_documented_names_take_the_same_arguments(newest):
         try:
             now = interface.parameters(interface.resolve(path))
         except (ImportError, AttributeError):
-            broken.append(f"{path} is gone")
+            if path not in REMOVED_NAMES:
+                broken.append(f"{path} is gone")
             continue
         if before is None:
             continue
@@ -115,7 +127,8 @@ def test_flags_remain_with_their_defaults(newest):
     for command, before in newest["flags"].items():
         now = flags_today(command)
         broken += [f"{command} needs {flag}" for flag in now.keys() - before if now[flag] == interface.REQUIRED]
-        for flag, default in before.items():
+        for flag in before.keys() - REMOVED_FLAGS:
+            default = before[flag]
             may_change = default == interface.REQUIRED or is_declared(f"gblend {command.split()[0]} {flag}", newest)
             if flag not in now or not (now[flag] == default or may_change):
                 broken.append(f"{command} {flag} is {now.get(flag, 'gone')}, and was {default}")
