@@ -33,7 +33,7 @@ from gblend.results.comparison import SEARCH_NOTES, compare_runs
 from gblend.results.run_notes import divergence, has_diverged, require_useful
 from gblend.results.text_format import join_words
 from gblend.runs.finished_runs import keep_choices, read_run, run_names
-from gblend.runs.flow_notes import flow_notes
+from gblend.runs.flow_notes import FlowNote
 from gblend.runs.identity.run_files import join_refusals
 from gblend.runs.plan import Plan, make_plan
 from gblend.runs.source_copy import keeping_source
@@ -177,8 +177,9 @@ def fit(
     if callback:
         callback.after_run(finished)
     require_useful(finished)
-    for note in comparison.notes:  # Those of the plan came before the training, but a blind encoder limits the score.
-        if not plan.pending or note not in plan.notes or note in flow_notes([finished]):
+    logged_before_training = plan.notes if plan.pending else ()
+    for note in comparison.notes:
+        if isinstance(note, FlowNote) or note not in logged_before_training:
             logging.getLogger(RUN_NOTES).warning(note)
     return Run(finished)
 

@@ -23,6 +23,13 @@ from gblend.schemas.run import CHECKPOINT_FILE
 
 PAIRED = {"rgb", "flow"}
 
+
+class FlowNote(str):
+    """A note that limits the scores, so `fit` logs it beside them, even if it was logged before the training."""
+
+    __slots__ = ()
+
+
 _BLIND = (
     "The encoder of flow cannot tell all directions apart, such as right from down: its first layer reads only the sum "
     "of the horizontal and the vertical component"
@@ -55,7 +62,7 @@ def planned_flow_notes(model: BlendModel, config: TrainConfig, methods: Iterable
     return notes
 
 
-def flow_notes(runs: Iterable[FinishedRun]) -> list[str]:
+def flow_notes(runs: Iterable[FinishedRun]) -> list[FlowNote]:
     """Return the notes that apply to any of some finished runs."""
     notes = []
     examined = set[str]()
@@ -77,7 +84,7 @@ def flow_notes(runs: Iterable[FinishedRun]) -> list[str]:
                 notes.append(cause)
         if _has_earlier_fields(settings) and read >= PAIRED:
             notes.append(EARLIER_FIELDS)
-    return [*dict.fromkeys(notes)]
+    return [FlowNote(note) for note in dict.fromkeys(notes)]
 
 
 def may_have_flow_notes(settings: Settings) -> bool:
