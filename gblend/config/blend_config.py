@@ -9,7 +9,7 @@ from gblend.errors import InputError
 from gblend.schemas.checks import require, require_choices
 
 ROBUST: dict[str, Any] = {"probe_end": "best-v", "overfitting_floor": "standard-error", "shrinkage": "noise"}
-"""Rules against noise, without a value to tune. With few clips in V, they give nearly equal weights.
+"""Rules against noise, without a value to tune. With few holdout clips, they give nearly equal weights.
 
 ``probe_end="best-v"`` is included because docs/results.md compares the three rules together. It hardly changes the
 weights on its own.
@@ -35,16 +35,16 @@ class BlendConfig:
     """Holdout clips and estimation of loss weights. The defaults are those of the paper."""
 
     holdout_share: float = field(default=0.2, metadata=roles(Role.CLIPS | Role.HOLDOUT))
-    """Share of the training clips that are held out as V. No run trains on them, whatever its method.
-    With 0, runs train on all training clips, and V is the split val. Without val, see ``train_on``."""
+    """Share of the training clips that form the holdout set. No run trains on them, whatever its method.
+    With 0, runs train on all training clips, and the holdout set is val. Without val, see ``train_on``."""
     train_on: Literal["auto", "rest", "all"] = field(default="auto", metadata=roles(Role.SOLVER))
-    """Training clips if ``holdout_share`` is 0 and there is no val: the ``rest`` after V, a share of 0.2, or ``all``.
+    """Training clips if ``holdout_share`` is 0 and there is no val: ``all``, or the ``rest`` after holding out 0.2.
     ``train`` and ``compare`` take the rest if a method needs holdout clips; otherwise, their ``auto`` is ``all``."""
     holdout_max_clips: int = field(default=20_000, metadata=roles(Role.CLIPS | Role.HOLDOUT | Role.NO_IDENTITY))
-    """Limit on the size of V and of T', which are measured after every epoch; the other clips are trained on.
-    Whole groups may exceed it a little. 0: no limit. The paper's V on Kinetics has about 19,000 clips."""
+    """Limit on the holdout set, and on the training clips that are measured with it after every epoch. The other clips
+    are trained on. Whole groups may exceed it a little. 0: no limit. The paper holds out about 19,000 of Kinetics."""
     holdout_seed: int = field(default=0, metadata=roles(Role.CLIPS | Role.HOLDOUT))
-    """Seed for the choice of V. It is separate from the seed of a run, so that all runs hold out the same clips."""
+    """Seed of the holdout set. It is separate from the seed of a run, so that all runs hold out the same clips."""
     first_epochs: int = 10
     """Length of the first super-epoch of ``online`` and ``tracked``, in epochs."""
     next_epochs: int = 5
@@ -61,7 +61,7 @@ class BlendConfig:
     probe_end: Literal["last", "best-v"] = "last"
     """End of a probe.
     ``last`` is its last epoch, as in the paper.
-    ``best-v`` is the epoch with the lowest ``measure`` on V, which is then measured after every epoch."""
+    ``best-v`` is the epoch with the lowest ``measure`` on the holdout set, which is then measured after every epoch."""
     generalization_discount: Literal["none", "standard-error"] = "none"
     """``standard-error`` subtracts its standard error from G. The paper has ``none``."""
     overfitting_floor: Literal["none", "standard-error"] = "none"
@@ -97,7 +97,7 @@ class BlendConfig:
     """Largest length of the probes of ``online``, in epochs. 0, as in the paper, means as long as the super-epoch."""
     probe_fraction: float = field(default=1.0, metadata=roles(Role.SAMPLING))
     """Share of the training clips that the probes of ``online`` train on. Whole groups are chosen, stratified by class.
-    T' is part of these clips, because O compares V with clips that the probe has trained on."""
+    O compares the holdout set with clips that a probe has trained on, so its training loss is measured on these."""
     reuse: Literal["none", "offline"] = "none"
     """``offline`` takes the weights of the first super-epoch of ``online`` from the estimate of ``offline``.
     This saves time in a comparison, where the full-length probes of ``offline`` are trained anyway."""
@@ -155,7 +155,7 @@ class BlendConfig:
         require_choices(self, "blend.")
 
     def holdout_limit(self, clips: int) -> int:
-        """Return ``holdout_max_clips`` if it makes V smaller for this number of training clips, and otherwise 0.
+        """Return ``holdout_max_clips`` if it limits the holdout set of this many training clips, and otherwise 0.
 
         >>> BlendConfig().holdout_limit(100_000), BlendConfig().holdout_limit(2_000_000)
         (0, 20000)
