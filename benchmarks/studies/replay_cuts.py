@@ -7,8 +7,7 @@ test. The trials of each task and schedule run one after another, in many random
 score of the winner is below that of the winner without cuts, on val. The test split is not read.
 
 The figures in docs/results.md are from six searches of 24 random, fully trained trials, replayed through six stopping
-rules, each in 50 orders of the trials. The limit of 0.01 for the loss is less than the variation between seeds.
-Parallel trials may be cut differently.
+rules, each in 50 orders of the trials. Parallel trials may be cut differently.
 """
 
 import argparse
@@ -104,6 +103,9 @@ def main() -> int:
     parser.add_argument("--out", type=Path, required=True, help="directory that keeps the curves")
     parser.add_argument("--check", action="store_true", help="exit with 1 if the default loses more than a seed's sd")
     args = parser.parse_args()
+    folders = ["digits", *(each.resolve().name for each in args.features)]
+    if len(set(folders)) < len(folders):  # The curves of one dataset would be read for the other.
+        parser.error(f"the datasets need folders with different names, got {', '.join(folders)}; rename one")
     torch.set_num_threads(1)
     logging.getLogger("gblend").setLevel(logging.ERROR)
     digits = Path(digit_dataset(args.digits / "weak-audio", out=args.out / "digits"))
