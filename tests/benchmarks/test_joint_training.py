@@ -9,9 +9,9 @@ from tests.support.paths import ROOT
 
 
 def differences(page, row):
-    """The pairs of a difference and its margin in a row of a table."""
+    """The pairs of a difference and its margin in the first row of that name."""
     lines = (ROOT / "docs" / page).read_text().splitlines()
-    (line,) = [line for line in lines if line.startswith(f"| {row} |") and "±" in line]
+    line = next(line for line in lines if line.startswith(f"| {row} |") and "±" in line)
     return [(float(mean.replace("−", "-")), float(margin)) for mean, margin in re.findall(r"(\S+) ± (\S+)", line)]
 
 
