@@ -242,6 +242,7 @@ def test_wrong_paths_are_rejected_and_nothing_is_written(arguments, message, cap
     assert [str(path) for path in sorted(Path().rglob("*"))] == ["mine", "mine/model"]
 
 
+@pytest.mark.release
 @pytest.mark.usefixtures("short_epochs")
 def test_the_python_example_of_the_manual_prints_a_prediction(capsys):
     write_tree(".mkv")

@@ -11,7 +11,7 @@ import gblend as gb
 from gblend.pipelines.decoding.clip_types import ClipFailure
 from gblend.schemas import RgbSpec
 from tests.pipelines.decoding.test_lazy_decoder import FIXTURES, WHOLE, decode
-from tests.support.cases import seeds
+from tests.support.cases import seeds, share
 from tests.support.media import copy_video, gray_level, note_texts, ordinary_clip, steady, tone, write_media
 from tests.support.small_jobs import FEATURES, config, run
 
@@ -99,7 +99,7 @@ def test_a_change_of_shape_between_skipped_frames_keeps_its_note(tmp_path):
     assert "frames squeezed, because their shape changes within the clip" in note_texts(clip)
 
 
-@pytest.mark.parametrize("damaged", [slice(40, 60), slice(30, None), slice(2, None), slice(None)], ids=str)
+@pytest.mark.parametrize("damaged", share([slice(40, 60), slice(30, None), slice(2, None), slice(None)], 2), ids=str)
 def test_frames_can_be_added_later_also_to_a_damaged_video(damaged, tmp_path, lines):
     names = [ordinary_clip(tmp_path / "videos" / name, seconds=4).name for name in ("bad.mp4", "good.mp4")]
     with av.open(tmp_path / "videos/bad.mp4") as file:

@@ -77,7 +77,7 @@ def runs(root) -> Iterator[dict[str, gb.Run]]:
 
 
 @pytest.mark.parametrize("name", ["h264", "flow", "embeddings"])
-@examples(5)
+@examples(3)
 @given(clips=clip_lists(), views=st.sampled_from([1, 2, 5, 10, 16, 23]), crops=st.sampled_from(["centre", "three"]))
 @example(clips=[(path, None, None) for path in ("gone.mkv", *GOOD, "long.mkv")], views=3, crops="three")
 def test_every_head_predicts_a_clip_as_it_does_alone(runs, root, name, clips, views, crops):

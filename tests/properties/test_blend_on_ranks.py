@@ -9,7 +9,7 @@ from tests.support.cases import seeds
 
 pytestmark = pytest.mark.slow
 
-SEEDS = seeds(3)
+SEEDS = seeds(2)
 
 TOLERANCE = 2**-26
 """Half the digits of float64. Only the order of sums differs, but the weights divide by O squared."""

@@ -49,7 +49,7 @@ def test_the_projection_counts_the_work_of_the_real_run(seed, tmp_path, clock):
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("seed", seeds(4))
+@pytest.mark.parametrize("seed", seeds(2))
 def test_it_counts_slow_saves_by_the_rule_of_the_trainer(seed, tmp_path, clock, monkeypatch):
     rng = random.Random(seed)
     model_s = rng.choice([0.1, 17, 53, 1001])

@@ -31,7 +31,7 @@ def without_val(tmp_path_factory):
     return write_still_videos(tmp_path_factory.mktemp("without-val"), val=0.0, takes=4)
 
 
-@pytest.mark.parametrize("name", KINDS)
+@pytest.mark.parametrize("name", share([*KINDS], 8))
 def test_a_rate_near_zero_keeps_epoch_0_and_a_real_one_changes_the_announced_layers(
     name, with_val, without_val, tmp_path, monkeypatch
 ):

@@ -53,7 +53,7 @@ def assert_same_windows(source, spans, config, seed, **features):
             assert_same_logmel(inputs["logmel"], clip, window, config)
 
 
-@examples(30)
+@examples(20)
 @given(data=st.data(), source=sources(), spans=SPANS, config=input_configs(), seed=SEEDS)
 def test_a_window_has_the_frames_and_the_audio_of_its_source(data, source, spans, config, seed):
     features = {

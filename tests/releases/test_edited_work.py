@@ -51,6 +51,7 @@ def test_begun_work_keeps_its_length_and_new_work_gets_that_of_the_manifest(caps
     assert gb.load_run("new").scores["test"] == 1.0
 
 
+@pytest.mark.release
 def test_a_comparison_takes_a_further_seed_and_a_fold_that_had_not_begun():
     runs = sorted(Path("comparison/runs").iterdir())
     fingerprints = {read(run, "config.json")["data_fingerprint"] for run in runs}

@@ -153,7 +153,7 @@ def as_of_an_earlier_release(run):
     path.write_text(json.dumps({name: json.loads(path.read_text())[name] for name in ("path", "checksums")}))
 
 
-@pytest.mark.parametrize("is_former", [False, True])
+@pytest.mark.parametrize("is_former", [False, pytest.param(True, marks=pytest.mark.release)])
 def test_a_run_knows_its_class_names(features, is_former):
     gb.fit(features.store(), ON_FEATURES, out="run", compute=HERE)
     if is_former:
@@ -167,7 +167,7 @@ def test_a_run_knows_its_class_names(features, is_former):
         gb.fit(features.store(on_change="redo"), ON_FEATURES, out="run", compute=HERE)
 
 
-@pytest.mark.parametrize("is_former", [False, True])
+@pytest.mark.parametrize("is_former", [False, pytest.param(True, marks=pytest.mark.release)])
 def test_a_run_knows_its_spans_wherever_the_videos_lie(videos, is_former, lines):
     gb.fit(videos.store(), ON_FRAMES, out="run", compute=HERE)
     if is_former:
@@ -184,7 +184,7 @@ def test_a_run_knows_its_spans_wherever_the_videos_lie(videos, is_former, lines)
         gb.fit(videos.store(on_change="redo"), ON_FRAMES, out="run", compute=HERE)
 
 
-@pytest.mark.parametrize("is_former", [False, True])
+@pytest.mark.parametrize("is_former", [False, pytest.param(True, marks=pytest.mark.release)])
 def test_only_the_clips_of_a_run_cause_the_warning_of_other_contents(videos, is_former, lines):
     mistake = videos.add()
     videos.rows = {mistake: videos.rows[mistake], **videos.rows}
@@ -204,7 +204,7 @@ def test_only_the_clips_of_a_run_cause_the_warning_of_other_contents(videos, is_
     assert "began with other contents of rgb" in "\n".join(lines)
 
 
-@pytest.mark.parametrize("is_former", [False, True])
+@pytest.mark.parametrize("is_former", [False, pytest.param(True, marks=pytest.mark.release)])
 def test_a_stopped_run_keeps_its_modalities(videos, is_former, lines):
     whole = gb.fit(videos.store(), ON_FRAMES, out="whole", compute=HERE)
     with pytest.raises(KeyboardInterrupt):
