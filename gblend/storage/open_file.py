@@ -101,12 +101,7 @@ class RemoteFile(io.RawIOBase):
 
     def _read_range(self, most_bytes: int) -> bytes:
         self._file.seek(self._position)
-        try:
-            return self._file.read(most_bytes)
-        except ValueError as error:
-            if "support range requests" in str(error):  # fsspec has no class for it.
-                raise no_ranges_error(self._store.url) from error
-            raise
+        return self._file.read(most_bytes)
 
     def _read_stream(self, fs: Any, path: str, most_bytes: int) -> bytes:
         if self._file is None:  # Only now, because a server would end the stream while a download waits for room.

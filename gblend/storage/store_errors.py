@@ -161,6 +161,8 @@ def retry(request: Callable[[], Response], *, url: str) -> Response:
                 if cause is None:
                     raise FileNotFoundError(errno.ENOENT, "No such file", str(url)) from None
                 raise
+            if isinstance(error, ValueError) and "support range requests" in str(error):  # fsspec has no class for it.
+                raise no_ranges_error(url) from cause
             if is_permanent(error) or (url.startswith(WEB) and _is_bad_link(error)):
                 raise _lasting_error(error, url) from cause
             deadline_s = deadline_s or time.monotonic() + PATIENCE_S
