@@ -18,7 +18,7 @@ from pathlib import Path
 
 from tests.support.paths import ROOT
 
-PREVIOUS_RELEASE = "5c4a36a"
+PREVIOUS_RELEASE = "058d73c"
 
 PACKAGES = ("gblend", "jobs", "pipelines", "schemas")
 

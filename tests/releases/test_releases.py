@@ -33,19 +33,13 @@ FORMATS = {
     "62b0e23": 10,
     "ebf606a": 10,
     "5c4a36a": 10,
+    "058d73c": 10,
 }
 OLDEST, *BETWEEN, NEWEST = FORMATS
 CHANGED_DEFAULTS = json.loads((ROOT / "tests/changed_defaults.json").read_text())
 
-REMOVED_FLAGS = {"--every", "--shortest", "--over-time", "--no-over-time"}
-REMOVED_NAMES = {
-    f"gblend.runs.trainer.Trainer.{member}"
-    for member in (
-        *("after_overflow", "after_record", "can_resume", "checkpoint_every", "checkpoints", "guards_start"),
-        *("has_fitted_start", "keep_epoch_0", "keeps_best_epoch", "log_every", "may_return_to_start"),
-        *("reporter", "unsaved_steps"),
-    )
-}
+REMOVED_FLAGS = set()
+REMOVED_NAMES = set()
 """What the newest release documents, and the changelog has an upgrade step for. Each release empties both."""
 
 flags_today = functools.cache(interface.flags)
