@@ -113,7 +113,7 @@ def test_a_score_counts_the_clips_that_the_model_or_its_source_has_seen(
     assert stated(notes) == expected(test_clips, is_same_store=trained_in == scored_in)
 
 
-@pytest.mark.parametrize("kind", ["photos", pytest.param("features", marks=pytest.mark.release)])
+@pytest.mark.parametrize("kind", ["photos", "features"])
 def test_copies_in_the_test_split_of_the_same_dataset_are_counted(kind, tmp_path):
     clips = [ORIGINALS[0], Clip("twin in train", 0), *ORIGINALS[2 : TEST.start]]
     clips += [Clip("a", 0), Clip("b", 2), Clip("c", 3), NEW[0]]
