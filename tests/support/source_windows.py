@@ -221,7 +221,9 @@ def assert_same_logmel(values, clip, window, config):
     assert values.shape == expected.shape
     # Compression decides the quiet bands, and the frames at the ends of the audio.
     times_s = clip.start_s + positions * HOP_S
-    is_inside = ((times_s > clip.source.audio_start_s + 0.02) & (times_s < clip.end_s - 0.03)).all(axis=1)
+    # Audio ends with the last frame. With B-frames, MP4 can give that frame the duration of another one.
+    end_s = min(clip.end_s, clip.source.pts_s[-1] + min(clip.source.intervals_s))
+    is_inside = ((times_s > clip.source.audio_start_s + 0.02) & (times_s < end_s - 0.03)).all(axis=1)
     is_loud = (np.maximum(values, expected) > whole.max() - 3) & is_inside[:, None]
     assert not is_loud.any() or np.abs(values - expected)[is_loud].mean() < (
         0.35 if clip.source.has_lossy_audio else 0.15
