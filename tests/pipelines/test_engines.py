@@ -57,8 +57,18 @@ def test_a_job_that_stops_early_ends_its_threads_and_their_decoders(ended):
     assert all(decoder._process is None for decoder in pool._decoders)
 
 
-def test_each_thread_keeps_its_decoder(ended):
+def test_each_thread_keeps_its_decoder(monkeypatch):
+    # Without it, one thread may take every task while the other starts.
+    both_threads = threading.Barrier(2, timeout=30)
+
+    def write_task(task, config):
+        both_threads.wait()
+        return SimpleNamespace(thread=threading.current_thread(), decoder=shared_decoder())
+
+    monkeypatch.setattr(engines, "write_task", write_task)
     with engines.LocalEngine(FeatureSpec(), threads=2) as pool:
         results: list[Any] = list(pool.write([task_of("quick")] * 6, CONFIG))
-        assert len(results) == 6
-        assert len({id(decoder) for decoder in pool._decoders}) == len({result.thread for result in results})
+    assert len(results) == 6
+    assert len({(result.thread, result.decoder) for result in results}) == 2
+    assert len(set(pool._decoders)) == 2
+    assert {result.decoder for result in results} == set(pool._decoders)
