@@ -8,10 +8,10 @@ import sys
 from typing import Literal
 
 import gblend
-from gblend.data.embedding_options import Device, Precision
 from gblend.defaults import EMBEDDING_BATCH_SIZE, EMBEDDING_FPS
 from gblend.jobs.cli import main, prints_log, refuse_unused
 from gblend.jobs.terminal import Result
+from gblend.schemas.embedding_options import Device, Precision
 
 
 @prints_log

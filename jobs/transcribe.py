@@ -8,10 +8,10 @@ import sys
 from typing import Literal
 
 import gblend
-from gblend.data.embedding_options import Device
 from gblend.defaults import TRANSCRIPT_NAME, TRANSCRIPTION_BATCH_SIZE, TRANSCRIPTION_MODEL
 from gblend.jobs.cli import main, prints_log
 from gblend.jobs.terminal import Result
+from gblend.schemas.embedding_options import Device
 
 
 @prints_log

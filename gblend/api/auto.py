@@ -26,7 +26,6 @@ from gblend.automl.settings import read_settings, started_settings, update_setti
 from gblend.config import TrainConfig
 from gblend.data.clip_contents import MutedClips
 from gblend.data.clip_index import added_modalities
-from gblend.data.embedding_options import Device
 from gblend.data.run_data import RunData, load_run_data
 from gblend.defaults import MAX_ERROR_RATE
 from gblend.embedding.presets import PRESETS, Preset, choose_encoders, with_options
@@ -41,6 +40,7 @@ from gblend.report.comparison_report import report_on
 from gblend.report.model_report import ModelReport
 from gblend.results.model_score import ModelScore
 from gblend.schemas.checks import require_one_of
+from gblend.schemas.embedding_options import Device
 from gblend.schemas.run import AUTO_DATA, REPORT_FILE
 from gblend.storage.dataset_files import read_dataset_info
 from gblend.storage.outputs import claim_output

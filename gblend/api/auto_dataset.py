@@ -27,8 +27,7 @@ from gblend.automl.dataset import (
 from gblend.automl.settings import AutoSettings
 from gblend.automl.shared_videos import without_shared_videos
 from gblend.automl.upgrades import warn_without_digests
-from gblend.data.embedding_options import Device
-from gblend.data.embedding_source import EmbeddingSource, read_embedding_sources
+from gblend.data.embedding_source import read_embedding_sources
 from gblend.defaults import MAX_ERROR_RATE
 from gblend.embedding.extractor import MOTION
 from gblend.embedding.presets import FPS, PresetEncoder, with_options
@@ -43,6 +42,8 @@ from gblend.pipelines.manifest import DrawnSplits, earlier_manifest, earlier_spl
 from gblend.pipelines.media.root import MediaRoot
 from gblend.pipelines.settings import TENSOR_EXTENSIONS
 from gblend.process.logs import muted
+from gblend.schemas.embedding_options import Device
+from gblend.schemas.embedding_source import EmbeddingSource
 from gblend.schemas.run import AUTO_DATA
 from gblend.schemas.tables import pc
 from gblend.storage.dataset_files import find_dataset_info, read_dataset_info, read_ledger

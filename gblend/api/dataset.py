@@ -13,7 +13,6 @@ import pyarrow as pa
 
 import gblend
 from gblend.config.custom_code import name_of
-from gblend.data.embedding_options import Device, EmbeddingOptions, Precision
 from gblend.defaults import (
     EMBEDDING_BATCH_SIZE,
     EMBEDDING_FPS,
@@ -26,6 +25,7 @@ from gblend.process.machine_limits import limit_cpus
 from gblend.process.progress import progress
 from gblend.schemas import Task
 from gblend.schemas.checks import require_one_of
+from gblend.schemas.embedding_options import Device, EmbeddingOptions, Precision
 from gblend.storage.dataset_files import read_dataset_info, read_ledger
 from gblend.storage.outputs import claim_output, require_writable_file
 from gblend.storage.paths import PathLike, absolute

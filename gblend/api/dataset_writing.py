@@ -12,7 +12,7 @@ from typing import Any
 from gblend.api.manifest import Manifest
 from gblend.data.clip_texts import has_transcript, have_texts_changed, read_transcripts
 from gblend.data.dataset_summary import leaked_labels, noted_clips, summarize_dataset
-from gblend.data.embedding_source import EmbeddingSource, SpeechSource, read_embedding_sources
+from gblend.data.embedding_source import read_embedding_sources
 from gblend.data.wrong_color_notes import wrong_color_notes
 from gblend.errors import InputError
 from gblend.pipelines.dataset import (
@@ -23,6 +23,7 @@ from gblend.pipelines.dataset import (
 from gblend.pipelines.manifest import write_manifest
 from gblend.process.logs import SUMMARY
 from gblend.process.progress import progress
+from gblend.schemas.embedding_source import EmbeddingSource, SpeechSource
 from gblend.storage.dataset_files import find_dataset_info, read_dataset_info
 from gblend.storage.paths import PathLike, absolute
 from gblend.storage.rows_in_use import count_removed, removed_note

@@ -13,7 +13,6 @@ import gblend
 from gblend.api.settings.gpus import require_gpu_type
 from gblend.config.custom_code import name_of
 from gblend.data.clip_texts import have_texts_changed
-from gblend.data.embedding_options import Device
 from gblend.data.embedding_source import read_embedding_sources
 from gblend.embedding.embed_dataset import EmbedConfig, embed_dataset
 from gblend.embedding.finished_dataset import EmbedShards, embed_here
@@ -27,6 +26,7 @@ from gblend.process.machine_limits import count_cores, count_threads, is_on_clus
 from gblend.process.progress import progress
 from gblend.runs.run_encoder import name_run_encoder
 from gblend.schemas.checks import require_one_of
+from gblend.schemas.embedding_options import Device
 from gblend.schemas.run import RESULT_FILE
 from gblend.search.trial_config import SEARCH_FILE
 from gblend.storage.dataset_files import read_dataset_info

@@ -10,7 +10,7 @@ import pyarrow as pa
 
 from gblend.data.clip_contents import muted_ids, read_contents
 from gblend.data.clip_index import ClipIndex
-from gblend.data.embedding_source import EmbeddingSource, read_embedding_sources
+from gblend.data.embedding_source import read_embedding_sources
 from gblend.data.folds import group_folds, strata_codes
 from gblend.data.run_data import RunData
 from gblend.data.split import label_values, open_split, strata
@@ -23,6 +23,7 @@ from gblend.results.score_warnings import FileProperty, class_masks, shortcut_wa
 from gblend.runs.identity.seen_clips import copies_of_tensors
 from gblend.schemas import Task
 from gblend.schemas.bursts import FRAME_INTERVAL_S
+from gblend.schemas.embedding_source import EmbeddingSource
 from gblend.schemas.heads import tasks_by_key
 from gblend.storage.dataset_files import read_dataset_info
 from gblend.training.feature_pass import mean_features

@@ -9,7 +9,6 @@ import pyarrow as pa
 
 from gblend.automl.settings import AutoSettings, read_settings
 from gblend.data.annotations import drawn_splits
-from gblend.data.embedding_source import EmbeddingSource
 from gblend.embedding.clip_encoder import load_clip_encoder
 from gblend.embedding.extractor import MOTION
 from gblend.embedding.presets import FPS, PresetEncoder, stored_features
@@ -20,6 +19,7 @@ from gblend.pipelines.decoding.clip_types import SPARSE_LIMITS
 from gblend.pipelines.media.names import IMAGE_EXTENSIONS
 from gblend.pipelines.media.root import MediaRoot
 from gblend.pipelines.shards.media_digests import read_digests
+from gblend.schemas.embedding_source import EmbeddingSource
 from gblend.schemas.features import FeatureSpec, FlowSpec
 from gblend.schemas.run import AUTO_FILE
 from gblend.storage.dataset_files import read_dataset_info, read_ledger

@@ -12,10 +12,11 @@ from typing import Any
 import pyarrow as pa
 
 from gblend.data.annotations import read_annotations, read_own_columns, rows_by_shard
-from gblend.data.embedding_source import SpeechSource, read_embedding_sources
+from gblend.data.embedding_source import read_embedding_sources
 from gblend.data.split import open_split
 from gblend.errors import InputError
 from gblend.schemas import DatasetInfo
+from gblend.schemas.embedding_source import SpeechSource
 from gblend.schemas.features import fingerprint_of
 from gblend.schemas.layout import ShardDone, feature_file
 from gblend.schemas.shard_specs import SPEECH_KEY, TEXT_DIGESTS_KEY, TEXTS_KEY, skipped_rows

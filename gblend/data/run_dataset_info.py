@@ -15,9 +15,10 @@ from gblend.config.feature_differences import described_differences
 from gblend.config.settings import changed_settings, flatten_settings, to_flags
 from gblend.data.clip_index import resolve_modalities
 from gblend.data.clip_lengths import sample_lengths_s
-from gblend.data.embedding_source import EmbeddingSource, read_embedding_sources
+from gblend.data.embedding_source import read_embedding_sources
 from gblend.errors import InputError
 from gblend.schemas import DatasetInfo, FeatureSpec, Task, TensorSpec
+from gblend.schemas.embedding_source import EmbeddingSource
 from gblend.schemas.features import STORED_MODALITIES, StoredModality
 from gblend.schemas.heads import tasks_by_key
 from gblend.schemas.task import tasks_from_json

@@ -3,9 +3,10 @@
 from collections.abc import Collection
 from functools import partial
 
-from gblend.data.embedding_source import EmbeddingSource, read_embedding_sources
+from gblend.data.embedding_source import read_embedding_sources
 from gblend.errors import InputError
 from gblend.schemas import DatasetInfo
+from gblend.schemas.embedding_source import EmbeddingSource
 from gblend.storage.dataset_files import read_done
 from gblend.storage.files import Store
 from gblend.storage.rows_in_use import rows_in_use

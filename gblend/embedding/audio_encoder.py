@@ -20,7 +20,6 @@ import torch
 from jaxtyping import Float, Float32
 from torch import Tensor, nn
 
-from gblend.data.embedding_options import DEFAULT_OPTIONS, EmbeddingOptions
 from gblend.embedding.layer_outputs import LayerOutputs, mean_over_positions
 from gblend.embedding.precision import in_precision
 from gblend.errors import InputError
@@ -28,6 +27,7 @@ from gblend.networks.backbones.audio_from_transformers import encode_audio, enco
 from gblend.networks.backbones.backbone import no_weights
 from gblend.networks.backbones.from_transformers import read_config
 from gblend.networks.backbones.identity import Identity, identify
+from gblend.schemas.embedding_options import DEFAULT_OPTIONS, EmbeddingOptions
 
 CHUNK_S = {"WhisperFeatureExtractor": 30.0, "ASTFeatureExtractor": 10.24, "ClapFeatureExtractor": 10.0}
 """Length of the pieces by class of the feature extractor. It would cut longer ones."""

@@ -14,7 +14,6 @@ from torch import Tensor
 
 from gblend.config.custom_code import import_instance
 from gblend.data.decoded_clip import Clip, decode_clip
-from gblend.data.embedding_options import DEFAULT_OPTIONS, EmbeddingOptions
 from gblend.data.image_reader import ImageReader
 from gblend.data.stored_clip import StoredClip
 from gblend.defaults import EMBEDDING_BATCH_SIZE
@@ -27,6 +26,7 @@ from gblend.errors import InputError
 from gblend.networks.backbones.from_transformers import reads_images
 from gblend.networks.backbones.identity import Identity
 from gblend.schemas.bursts import FRAME_INTERVAL_S, spread
+from gblend.schemas.embedding_options import DEFAULT_OPTIONS, EmbeddingOptions
 from gblend.schemas.features import STORED_MODALITIES, FeatureSpec, RgbSpec, StoredModality
 from gblend.schemas.flow import kept_pairs
 from gblend.schemas.shard_specs import modality_read_by

@@ -6,7 +6,6 @@ from functools import partial
 from itertools import groupby
 from typing import Any
 
-from gblend.data.embedding_options import EmbeddingOptions
 from gblend.data.stored_clip import StoredClip
 from gblend.embedding.clip_encoder import reads_frames
 from gblend.embedding.extractor import run_of
@@ -19,6 +18,7 @@ from gblend.pipelines.decoding.stored_shape import stored_count
 from gblend.pipelines.media.root import MediaRoot
 from gblend.pipelines.shards.media_digests import read_digests
 from gblend.schemas.bursts import MIN_FRAMES
+from gblend.schemas.embedding_options import EmbeddingOptions
 from gblend.schemas.layout import CLIPS_FILE
 from gblend.schemas.run import AUTO_DATA, AUTO_FILE
 from gblend.storage.dataset_files import read_dataset_info, read_shard_table

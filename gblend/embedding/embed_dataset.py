@@ -13,8 +13,6 @@ import numpy as np
 
 from gblend.config.code_checksum import warn_of_unseen_changes
 from gblend.data.clip_texts import ClipTexts, describe_texts, is_made_of_texts
-from gblend.data.embedding_options import DEFAULT_OPTIONS, EmbeddingOptions
-from gblend.data.embedding_source import EmbeddingSource
 from gblend.data.shard_reader import ClipReader
 from gblend.data.stored_clip import StoredClip
 from gblend.defaults import EMBEDDING_BATCH_SIZE, EMBEDDING_FPS
@@ -29,6 +27,8 @@ from gblend.process.durations import Step
 from gblend.process.system import expect_large_tensors
 from gblend.schemas.bursts import FRAME_INTERVAL_S
 from gblend.schemas.checks import require
+from gblend.schemas.embedding_options import DEFAULT_OPTIONS, EmbeddingOptions
+from gblend.schemas.embedding_source import EmbeddingSource
 from gblend.schemas.features import StoredModality
 from gblend.schemas.layout import ShardDone, feature_file
 from gblend.schemas.shard_specs import modality_read_by, skipped_rows

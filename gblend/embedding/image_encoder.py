@@ -18,7 +18,6 @@ from jaxtyping import Float32
 from torch import Tensor, nn
 
 from gblend.config.custom_code import import_callable
-from gblend.data.embedding_options import DEFAULT_OPTIONS, EmbeddingOptions, Precision
 from gblend.embedding.layer_outputs import LayerOutputs, mean_over_positions
 from gblend.embedding.precision import in_precision
 from gblend.embedding.video_models import as_in_library, usual_frames
@@ -28,6 +27,7 @@ from gblend.networks.backbones.encoder import LOADERS, load_backbone
 from gblend.networks.backbones.identity import Identity, identify
 from gblend.networks.prepare import require_working_cudnn
 from gblend.schemas.checks import require
+from gblend.schemas.embedding_options import DEFAULT_OPTIONS, EmbeddingOptions, Precision
 
 Features = Float32[Tensor, "image channel"]
 

@@ -8,7 +8,7 @@ from contextlib import AbstractContextManager, nullcontext
 
 import torch
 
-from gblend.data.embedding_options import Precision
+from gblend.schemas.embedding_options import Precision
 from gblend.training.mixed_precision import bf16_autocast
 
 

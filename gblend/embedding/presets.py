@@ -4,13 +4,13 @@ from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, replace
 from typing import Any
 
-from gblend.data.embedding_options import EmbeddingOptions
 from gblend.embedding.audio_encoder import has_time_steps
 from gblend.embedding.extractor import MOTION
 from gblend.embedding.motion import SIDE_PX, STEPS
 from gblend.embedding.video_models import usual_frames
 from gblend.errors import InputError
 from gblend.networks.backbones.from_transformers import reads_images
+from gblend.schemas.embedding_options import EmbeddingOptions
 from gblend.schemas.features import STORED_MODALITIES, FeatureSpec, FlowSpec, RgbSpec, StoredModality, WaveformSpec
 
 AUDIO_S = 600

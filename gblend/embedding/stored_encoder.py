@@ -7,7 +7,6 @@ from typing import TypeVar
 
 import numpy as np
 
-from gblend.data.embedding_source import EmbeddingSource
 from gblend.data.stored_clip import StoredClip
 from gblend.embedding.clip_encoder import ClipEncoder, load_clip_encoder, load_clip_text_encoder
 from gblend.embedding.speech import SpeechRecogniser, load_recogniser, spoken_text
@@ -15,6 +14,7 @@ from gblend.embedding.upgrades import is_verifiable, known_defect, remedy_for_ot
 from gblend.errors import InputError
 from gblend.networks.backbones.hub import cached_revision, split_revision
 from gblend.networks.backbones.identity import Identity
+from gblend.schemas.embedding_source import EmbeddingSource
 from gblend.schemas.features import FeatureSpec
 
 logger = logging.getLogger(__name__)

@@ -13,7 +13,6 @@ import pyarrow as pa
 from gblend.config.code_checksum import warn_of_unseen_changes
 from gblend.data.annotations import read_own_columns
 from gblend.data.clip_texts import TEXT_FIELDS, ClipTexts, speech_sources
-from gblend.data.embedding_source import SpeechSource
 from gblend.data.stored_clip import StoredClip
 from gblend.defaults import TRANSCRIPTION_BATCH_SIZE
 from gblend.embedding.finished_dataset import EmbedShards, FinishedDataset, ShardColumn, embed_here, is_done
@@ -22,6 +21,7 @@ from gblend.embedding.upgrades import known_defect, may_hide_an_edit
 from gblend.errors import InputError
 from gblend.process.durations import Step
 from gblend.schemas.checks import require
+from gblend.schemas.embedding_source import SpeechSource
 from gblend.schemas.features import fingerprint_of
 from gblend.schemas.layout import ShardDone
 from gblend.schemas.shard_specs import SPEECH_KEY

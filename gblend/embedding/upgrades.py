@@ -3,9 +3,9 @@
 from collections.abc import Sequence
 from importlib.metadata import version
 
-from gblend.data.embedding_source import SpeechSource
 from gblend.embedding.speech import SpeechRecogniser
 from gblend.networks.backbones.identity import Identity
+from gblend.schemas.embedding_source import SpeechSource
 from gblend.schemas.upgrades import UNKNOWN
 
 

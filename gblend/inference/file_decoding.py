@@ -11,7 +11,6 @@ from dataclasses import dataclass, replace
 
 from gblend.config import InputConfig
 from gblend.data.choose_window import VISUAL, Views, choose_window, window_images
-from gblend.data.embedding_source import EmbeddingSource
 from gblend.data.run_dataset_info import RunDatasetInfo
 from gblend.data.stored_clip import StoredClip
 from gblend.inference.clip_windows import DecodedWindows, FileCut, cut_file
@@ -34,6 +33,7 @@ from gblend.pipelines.features.flow import frames_for_field
 from gblend.pipelines.features.flow_timing import frames_ahead
 from gblend.pipelines.media.root import MediaEntry
 from gblend.runs.trained_network import TrainedNetwork
+from gblend.schemas.embedding_source import EmbeddingSource
 
 SAME_LENGTH_S = 0.1
 """The stated length of an intact file differs from its decoded length by less than this."""

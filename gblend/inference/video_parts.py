@@ -27,7 +27,6 @@ from gblend.config import InputConfig
 from gblend.data.choose_window import CENTRAL
 from gblend.data.clip_memory import decode_once
 from gblend.data.decoded_clip import decode_clip
-from gblend.data.embedding_source import EmbeddingSource
 from gblend.data.image_reader import ImageReader
 from gblend.data.stored_clip import Encoded, StoredClip, decode_clip_rows
 from gblend.data.windows import start_count
@@ -51,6 +50,7 @@ from gblend.pipelines.read_ahead import read_ahead
 from gblend.runs.trained_network import TrainedNetwork
 from gblend.schemas import FeatureSpec
 from gblend.schemas.bursts import plan_bursts, spread
+from gblend.schemas.embedding_source import EmbeddingSource
 from gblend.schemas.flow import PAIR_RATE_HZ
 from gblend.storage.flac import to_flac, to_waveform
 

@@ -6,7 +6,6 @@ from dataclasses import replace
 from functools import cached_property
 from typing import Any, Literal, cast
 
-from gblend.data.embedding_source import SpeechSource
 from gblend.embedding.embed_dataset import EmbedConfig, ShardEmbedder
 from gblend.embedding.finished_dataset import write_column
 from gblend.embedding.transcribe_dataset import ShardTranscriber
@@ -18,6 +17,7 @@ from gblend.pipelines.ray_rows import (
 )
 from gblend.process.machine_limits import cpu_limit
 from gblend.process.node_check import node_name
+from gblend.schemas.embedding_source import SpeechSource
 from gblend.schemas.layout import ShardDone
 from gblend.storage.outputs import claim_of
 from gblend.workers.actor_pool import spread_rows

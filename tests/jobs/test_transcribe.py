@@ -12,13 +12,13 @@ import pyarrow as pa
 import pytest
 
 from gblend.data.choose_window import Views
-from gblend.data.embedding_source import SpeechSource
 from gblend.embedding.transcribe_dataset import ShardTranscriber
 from gblend.embedding.transcript import Phrase, WindowTranscript
 from gblend.jobs.cli import main
 from gblend.networks.backbones.identity import Identity
 from gblend.runs.evaluation import measure_views, open_evaluation
 from gblend.schemas import FeatureSpec, RgbSpec
+from gblend.schemas.embedding_source import SpeechSource
 from gblend.storage.dataset_files import read_dataset_info
 from tests.jobs.test_predict_embedded import predictions
 from tests.support.noisy_dataset import ACTION, CONFIG, train_on

@@ -5,7 +5,6 @@ import math
 from collections.abc import Mapping
 from typing import Any
 
-from gblend.data.embedding_source import EmbeddingSource
 from gblend.embedding import motion
 from gblend.embedding.extractor import MOTION, run_of
 from gblend.embedding.stored_encoder import load_stored_encoder
@@ -20,6 +19,7 @@ from gblend.inference.video_parts import count_frames
 from gblend.runs.trained_network import TrainedNetwork
 from gblend.schemas import FeatureSpec
 from gblend.schemas.bursts import FRAME_INTERVAL_S
+from gblend.schemas.embedding_source import EmbeddingSource
 
 logger = logging.getLogger(__name__)
 

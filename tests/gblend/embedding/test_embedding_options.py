@@ -16,7 +16,6 @@ from timm.models import save_for_hf
 
 import gblend
 from gblend.data.choose_window import Views
-from gblend.data.embedding_options import EmbeddingOptions
 from gblend.data.embedding_source import read_embedding_sources
 from gblend.data.shard_reader import ClipReader
 from gblend.detection.curves import predict_curves, window_s
@@ -30,6 +29,7 @@ from gblend.pipelines.media.root import MediaRoot
 from gblend.runs.evaluation import measure_views, open_evaluation
 from gblend.runs.trained_network import load_trained
 from gblend.schemas import FeatureSpec, RgbSpec
+from gblend.schemas.embedding_options import EmbeddingOptions
 from gblend.storage.dataset_files import read_dataset_info
 from tests.support.audio_models import write_ast, write_wav2vec2, write_whisper
 from tests.support.image_models import write_dinov2

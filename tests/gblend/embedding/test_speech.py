@@ -11,12 +11,12 @@ import numpy as np
 import pytest
 import torch
 
-from gblend.data.embedding_source import SpeechSource
 from gblend.embedding.speech import SpeechRecogniser, load_recogniser
 from gblend.embedding.transcript import Phrase, WindowTranscript
 from gblend.networks.backbones.from_transformers import load_model
 from gblend.networks.backbones.identity import Identity
 from gblend.schemas import FeatureSpec
+from gblend.schemas.embedding_source import SpeechSource
 
 WHISPER = "transformers:openai/whisper-tiny"
 RATE_HZ = 16_000

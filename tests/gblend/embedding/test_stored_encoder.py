@@ -123,7 +123,7 @@ def test_a_run_keeps_its_revision_when_the_repository_gets_other_weights(cache, 
 
 LOAD_ALL = """
 import json, sys
-from gblend.data.embedding_source import EmbeddingSource
+from gblend.schemas.embedding_source import EmbeddingSource
 from gblend.embedding.stored_encoder import load_stored_encoder
 from gblend.schemas import FeatureSpec
 for source in map(EmbeddingSource.from_json, json.loads(sys.argv[1])):

@@ -12,12 +12,12 @@ from huggingface_hub import snapshot_download
 from torchvision.models.video import R3D_18_Weights, r3d_18
 
 import gblend
-from gblend.data.embedding_options import EmbeddingOptions
 from gblend.data.stored_clip import StoredClip
 from gblend.embedding.clip_encoder import load_clip_encoder
 from gblend.embedding.image_encoder import ImageEncoder
 from gblend.embedding.presets import choose_encoders, stored_features
 from gblend.embedding.video_models import usual_frames
+from gblend.schemas.embedding_options import EmbeddingOptions
 from gblend.schemas.features import FeatureSpec, RgbSpec
 from tests.support.image_models import write_image_models
 from tests.support.media import gray_level, steady, write_media

@@ -5,10 +5,10 @@ from dataclasses import replace
 import numpy as np
 import pytest
 
-from gblend.data.embedding_source import EmbeddingSource
 from gblend.inference.export.encoder_description import describe_encoders
 from gblend.inference.export.window_description import describe_windows
 from gblend.schemas import TensorSpec
+from gblend.schemas.embedding_source import EmbeddingSource
 from tests.support.exported_runs import Moments, untrained_run
 from tests.support.onnx_windows import file_probabilities
 from tests.support.tiny import EVENT
