@@ -5,20 +5,23 @@ ray job submit --working-dir . -- \
 """
 
 import sys
+from collections.abc import Mapping
 from functools import partial
 from typing import Any, Literal
 
 import gblend
-from gblend.api.preprocessing import DEFAULT_MODALITIES, FLOW, LIMITS, LOGMEL, RGB, WAVEFORM, decoding_settings
+from gblend.api.preprocessing import decoding_settings
 from gblend.defaults import MAX_ERROR_RATE
-from gblend.jobs.cli import main, prints_log
+from gblend.jobs.cli import Unchanged, main, prints_log
 from gblend.jobs.terminal import Result
 from gblend.pipelines.dataset import PreprocessConfig, preview
 from gblend.pipelines.decoding.clip_types import DecodeLimits
 from gblend.process.machine_limits import limit_cpus
-from gblend.schemas.features import FlowSpec, LogmelSpec, RgbSpec, StoredModality, WaveformSpec
+from gblend.schemas.features import MODALITIES, FlowSpec, LogmelSpec, RgbSpec, StoredModality, WaveformSpec
 from gblend.storage.paths import absolute
 from gblend.workers.session import connect
+
+RGB, FLOW, LOGMEL, WAVEFORM, LIMITS = RgbSpec(), FlowSpec(), LogmelSpec(), WaveformSpec(), DecodeLimits()
 
 
 @prints_log
@@ -28,7 +31,7 @@ def preprocess(
     videos: str,
     out: str,
     recipe: str = "",
-    modalities: tuple[StoredModality, ...] = DEFAULT_MODALITIES,
+    modalities: tuple[StoredModality, ...] = MODALITIES,
     max_error_rate: float = MAX_ERROR_RATE,
     clips_per_shard: int | None = None,
     on_change: Literal["refuse", "redo"] = "refuse",
@@ -41,6 +44,7 @@ def preprocess(
     limits: DecodeLimits = LIMITS,
     max_cpus: int | None = None,
     dry_run: bool = False,
+    given: Unchanged[Mapping[str, Any]] = None,
 ) -> Result:
     """Decode every clip of a manifest and write frames, optical flow and log-mel as Arrow shards.
 
@@ -71,14 +75,19 @@ def preprocess(
         limits: Limits for one clip. A clip that exceeds one fails.
         max_cpus: Most CPUs to take, of this machine or of a cluster. Default: all.
         dry_run: Only estimate how long the job will take and how much it will store. It tries a few clips for that.
+        given: The values of a command's flags, by dotted name. They win over the recipe even if they are the defaults.
     """
+    values = {
+        "modalities": (modalities, MODALITIES),
+        "rgb": (rgb, RGB),
+        "flow": (flow, FLOW),
+        "logmel": (logmel, LOGMEL),
+        "waveform": (waveform, WAVEFORM),
+        "limits": (limits, LIMITS),
+    }
+    named = {name.partition(".")[0] for name in given or ()}
     specs: dict[str, Any] = {
-        "modalities": modalities,
-        "rgb": rgb,
-        "flow": flow,
-        "logmel": logmel,
-        "waveform": waveform,
-        "limits": limits,
+        name: value for name, (value, default) in values.items() if name in named or value != default
     }
     options: dict[str, Any] = {
         "videos": absolute(videos),

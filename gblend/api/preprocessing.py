@@ -21,22 +21,9 @@ from gblend.schemas.features import (
     FlowSpec,
     LogmelSpec,
     RgbSpec,
-    StoredModality,
     WaveformSpec,
 )
 from gblend.storage.paths import PathLike, absolute
-
-# A recipe replaces an argument that is one of these objects, and no other, even an equal one.
-DEFAULT_MODALITIES: tuple[StoredModality, ...] = tuple(name for name in MODALITIES)
-RGB, FLOW, LOGMEL, WAVEFORM, LIMITS = RgbSpec(), FlowSpec(), LogmelSpec(), WaveformSpec(), DecodeLimits()
-DEFAULTS = {
-    "modalities": DEFAULT_MODALITIES,
-    "rgb": RGB,
-    "flow": FLOW,
-    "logmel": LOGMEL,
-    "waveform": WAVEFORM,
-    "limits": LIMITS,
-}
 
 
 def preprocess(
@@ -45,12 +32,12 @@ def preprocess(
     out: PathLike,
     videos: PathLike | None = None,
     recipe: "gblend.recipes.Recipe | None" = None,
-    modalities: Sequence[str] = DEFAULT_MODALITIES,
-    rgb: RgbSpec = RGB,
-    flow: FlowSpec = FLOW,
-    logmel: LogmelSpec = LOGMEL,
-    waveform: WaveformSpec = WAVEFORM,
-    limits: DecodeLimits = LIMITS,
+    modalities: Sequence[str] | None = None,
+    rgb: RgbSpec | None = None,
+    flow: FlowSpec | None = None,
+    logmel: LogmelSpec | None = None,
+    waveform: WaveformSpec | None = None,
+    limits: DecodeLimits | None = None,
     max_error_rate: float = MAX_ERROR_RATE,
     clips_per_shard: int | None = None,
     on_change: Literal["refuse", "redo"] = "refuse",
@@ -69,6 +56,7 @@ def preprocess(
         recipe: What `gblend.fit` takes as one. It sets those of the next six arguments that you leave out, so that the
             dataset has what the recipe reads. A run gives the settings of its own dataset.
         modalities: Some of ``rgb``, ``flow``, ``logmel`` and ``waveform``. Modalities that are stored already stay.
+            Default: the first three.
         rgb: Frame sampling. Optical flow is computed on the same frames.
         flow: Optical flow.
         logmel: Log-mel spectrogram.
@@ -119,19 +107,18 @@ def recipe_arguments(recipe: "gblend.recipes.Recipe", modalities: Sequence[str],
 def decoding_settings(
     recipe: "gblend.recipes.Recipe | None", *, out: PathLike, **arguments: Any
 ) -> tuple[FeatureSpec, DecodeLimits]:
-    """Return the features and the limits of a job, given its `DEFAULTS` by name.
+    """Return the features and the limits of a job, given these arguments of `preprocess`. None leaves one out.
 
     The features have the modalities in their stored order, and the weights of RAFT resolved.
     """
-    if isinstance(arguments["modalities"], str):
-        arguments["modalities"] = [arguments["modalities"]]
-    for name in arguments["modalities"]:
+    given = {name: value for name, value in arguments.items() if value is not None}
+    if isinstance(given.get("modalities"), str):
+        given["modalities"] = [given["modalities"]]
+    for name in given.get("modalities", ()):
         require_one_of("modalities", name, STORED_MODALITIES)
-    if recipe:
-        given = {name: value for name, value in arguments.items() if value is not DEFAULTS[name]}
-        arguments = recipe_arguments(recipe, given.get("modalities", ()), out=out) | given
-    modalities, limits = arguments.pop("modalities"), arguments.pop("limits")
-    features = FeatureSpec(modalities=tuple(name for name in STORED_MODALITIES if name in modalities), **arguments)
+    chosen = (recipe_arguments(recipe, given.get("modalities", ()), out=out) if recipe else {}) | given
+    modalities, limits = chosen.pop("modalities", MODALITIES), chosen.pop("limits", DecodeLimits())
+    features = FeatureSpec(modalities=tuple(name for name in STORED_MODALITIES if name in modalities), **chosen)
     if recipe:
         from gblend.api.settings.recipe_dataset import warn_of_small_frames  # As above.
 

@@ -66,7 +66,15 @@ def features_of(data):
 def test_a_recipe_stands_for_flags(flags, meaning, monkeypatch, capsys):
     commands = [command("/shared", "/shared/data", each) for each in (f"--recipe {flags}", meaning)]
     by_recipe, by_flags = assert_taken(commands, monkeypatch, capsys)
-    assert by_recipe | {"recipe": ""} == by_flags
+    assert by_recipe | {"recipe": "", "given": None} == by_flags | {"given": None}
+
+
+@pytest.mark.parametrize("flag", ["--rgb.short_side_px 64", "--rgb.short-side_px=64", "--rgb.short-side-px=64"])
+def test_a_flag_wins_in_every_spelling(flag, monkeypatch, capsys):
+    words = command("/shared", "/shared/data", f"--recipe=pretrained --rgb.max_frames 8 {flag}")
+    (taken,) = assert_taken([words], monkeypatch, capsys)
+    assert taken["rgb"] == RgbSpec(short_side_px=64, max_frames=8)
+    assert {"rgb.short_side_px": 64, "rgb.max_frames": 8, "recipe": "pretrained"}.items() <= taken["given"].items()
 
 
 def test_a_command_with_frames_is_parsed_without_a_request_to_its_output(monkeypatch, capsys):
