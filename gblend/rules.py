@@ -71,9 +71,9 @@ def apply_rules(
         ),
         (config.weight_cap < 1, f"no weight above {config.weight_cap:g}", lambda w: cap(w, config.weight_cap, alive)),
         (
-            config.fused_floor > 0,
-            f"fused head not below {config.fused_floor:g}",
-            lambda w: floor_fused(w, config.fused_floor, alive),
+            config.floor > 0,
+            f"fused head not below {config.floor:g}",
+            lambda w: floor_fused(w, config.floor, alive),
         ),
     ):
         if enabled:

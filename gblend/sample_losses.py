@@ -101,7 +101,7 @@ def gb_estimate(
     require_supported(blend)
     probes = paired_probes(start, end)
     record = estimate(probes, blend, epoch=epoch, probe_epochs=probe_epochs, previous=previous, terms=LIBRARY_TERMS)
-    if blend.fused_floor > 0 and record.heads[-1] != FUSED:
+    if blend.floor > 0 and record.heads[-1] != FUSED:
         warning = f"no head is called {FUSED!r}, so blend.fused_floor holds for the last one, {record.heads[-1]!r}"
         record = replace(record, warnings=(*record.warnings, warning))
     return record

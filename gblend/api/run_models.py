@@ -35,7 +35,8 @@ class RunModels:
         """The settings that the run was trained with. Rules that its release had no flag for have today's values."""
         known = {item.name for item in fields(TrainConfig)}
         settings = {name: value for name, value in self._finished.config.items() if name in known}
-        return TrainConfig(name="").with_settings(settings).with_settings(rules_to_repeat(self._finished.config))
+        config = TrainConfig(name="").with_settings(settings).with_settings(rules_to_repeat(self._finished.config))
+        return config.with_settings({"blend.fused_floor": config.blend.fused_floor or None})  # Jobs store 0 for None.
 
     def close(self) -> None:
         """End the child processes, and free the model and its encoders. A later prediction loads them again."""

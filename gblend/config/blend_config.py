@@ -5,6 +5,7 @@ from dataclasses import dataclass, field
 from typing import Any, Literal
 
 from gblend.config.roles import Role, roles
+from gblend.config.setting_types import freeze_lists
 from gblend.errors import InputError
 from gblend.schemas.checks import require, require_choices
 
@@ -17,17 +18,6 @@ weights on its own.
 
 PAPER: dict[str, Any] = {"probe_end": "last", "overfitting_floor": "none", "shrinkage": 0.0}
 """The same settings with the values of the paper."""
-
-
-class Unnamed(float):
-    """The default of a setting for which `gblend.OnlineBlend` has another one.
-
-    Anywhere else it is a plain number. Naming the setting replaces it by a ``float``, even by one of the same value.
-    """
-
-    def __deepcopy__(self, memo: dict[int, object]) -> float:
-        """Give `dataclasses.asdict` a number that YAML and ``torch.load`` accept."""
-        return float(self)
 
 
 @dataclass(frozen=True, kw_only=True, slots=True)
@@ -73,9 +63,9 @@ class BlendConfig:
     """Share of the previous estimate in the weights of ``online`` and ``tracked``. The paper has 0."""
     weight_cap: float = field(default=1.0, metadata=roles(Role.CHANGEABLE))
     """Largest weight of a head, at least 1 / (k + 1). The other heads share the excess equally. The paper has 1."""
-    fused_floor: float = Unnamed(0.0)
+    fused_floor: float | None = None
     """Smallest weight of the fused head, useful if it is the head that predicts. The paper has 0.
-    ``OnlineBlend`` takes 0.1 unless a value is given."""
+    None is 0.1 in ``OnlineBlend``, and 0 everywhere else."""
     scale: Literal["one", "heads"] = field(default="one", metadata=roles(Role.CHANGEABLE))
     """Sum of the loss weights of a task: 1 (``one``) or the number of its heads (``heads``).
     The sum acts as a step size. With SGD and equal weights, ``heads`` trains each modality as fast as on its own.
@@ -122,11 +112,8 @@ class BlendConfig:
     teacher_strength: float = 10.0
     """Weight lambda of ``umt`` for the distance to the features of unimodal models."""
 
-    def __deepcopy__(self, memo: dict[int, object]) -> "BlendConfig":
-        """Keep `Unnamed` values. All fields are immutable."""
-        return self
-
     def __post_init__(self) -> None:
+        freeze_lists(self)
         require(0.0 <= self.holdout_share < 0.5, "blend.holdout_share", "in [0, 0.5)", self.holdout_share)
         for name, least in (("holdout_max_clips", 0), ("holdout_seed", 0), ("first_epochs", 1), ("next_epochs", 1)):
             require(getattr(self, name) >= least, f"blend.{name}", f"at least {least}", getattr(self, name))
@@ -137,8 +124,8 @@ class BlendConfig:
         require(valid, "blend.shrinkage", "in [0, 1], or noise", self.shrinkage)
         require(0.0 <= self.smoothing < 1.0, "blend.smoothing", "in [0, 1)", self.smoothing)
         require(0.0 < self.weight_cap <= 1.0, "blend.weight_cap", "in (0, 1]", self.weight_cap)
-        require(0.0 <= self.fused_floor < 1.0, "blend.fused_floor", "in [0, 1)", self.fused_floor)
-        if self.fused_floor > self.weight_cap:
+        require(0.0 <= self.floor < 1.0, "blend.fused_floor", "in [0, 1)", self.fused_floor)
+        if self.floor > self.weight_cap:
             raise InputError(
                 f"blend.fused_floor ({self.fused_floor}) must not be above blend.weight_cap ({self.weight_cap}); "
                 "lower the floor or raise the cap"
@@ -169,6 +156,15 @@ class BlendConfig:
                 f"blend.weight_cap ({self.weight_cap}) must be at least 1 / {count} for {count} heads, or the weights "
                 "cannot add up to 1"
             )
+
+    @property
+    def floor(self) -> float:
+        """The number that ``fused_floor`` stands for outside ``OnlineBlend``, and that jobs store."""
+        return 0.0 if self.fused_floor is None else self.fused_floor
+
+    def value_of(self, name: str) -> Any:
+        """Return a setting as jobs read it, so that an open ``fused_floor`` and 0 are the same choice."""
+        return self.floor if name == "fused_floor" else getattr(self, name)
 
     @property
     def refit_splits(self) -> tuple[str, ...]:

@@ -1,6 +1,7 @@
 """Check the value of a setting against the annotation of its field. Each configuration checks the ranges itself."""
 
 from collections.abc import Mapping
+from dataclasses import fields
 from functools import cache
 from numbers import Real
 from types import NoneType, UnionType
@@ -14,6 +15,13 @@ THRESHOLDS = ("patience", "ogm_last_epoch", "holdout_max_clips")
 """Whole numbers that are mostly compared, so that stored runs may have other numbers there."""
 
 _annotations = cache(get_type_hints)
+
+
+def freeze_lists(section: Any) -> None:
+    """Replace the lists in a frozen dataclass by tuples, so that one from JSON or YAML equals its original."""
+    for item in fields(section):
+        if isinstance(value := getattr(section, item.name), list):
+            object.__setattr__(section, item.name, tuple(value))
 
 
 def typed_value(section: type, name: str, value: Any, *, setting: str) -> Any:

@@ -28,12 +28,17 @@ from gblend.storage.urls import hide_signature
 
 
 def setting_of(config: TrainConfig, name: str) -> Any:
-    """Return the value of a setting.
+    """Return the value of a setting, as jobs read it.
 
     >>> setting_of(TrainConfig(name="doc"), "optim.learning_rate")
     0.01
     """
-    return attrgetter(checked_name(config, name))(config)
+    return _value(config, checked_name(config, name))
+
+
+def _value(config: TrainConfig, name: str) -> Any:
+    section, _, last = name.rpartition(".")
+    return config.blend.value_of(last) if section == "blend" else attrgetter(name)(config)
 
 
 def settings_to_repeat(before: TrainConfig, now: TrainConfig) -> dict[str, Any]:
@@ -42,8 +47,8 @@ def settings_to_repeat(before: TrainConfig, now: TrainConfig) -> dict[str, Any]:
     >>> settings_to_repeat(TrainConfig(name="doc"), TrainConfig(name="doc", epochs=3))
     {'epochs': 3}
     """
-    values = {name: attrgetter(name)(now) for name in setting_names(now)}
-    return {name: value for name, value in values.items() if _differ(value, attrgetter(name)(before))}
+    values = {name: _value(now, name) for name in setting_names(now)}
+    return {name: value for name, value in values.items() if _differ(value, _value(before, name))}
 
 
 def _differ(value: Any, other: Any) -> bool:

@@ -3,7 +3,6 @@
 import re
 from collections.abc import Iterable, Mapping
 from functools import cache
-from operator import attrgetter
 from typing import Any
 
 from gblend.config import TrainConfig
@@ -113,7 +112,7 @@ def with_own_settings(name: str, config: TrainConfig) -> TrainConfig:
 
 def _one_spelling(value: Any, setting: str) -> Any:
     """Return a value in the type of its setting, so that equal methods have one name. `with_settings` checks it."""
-    kind = type(attrgetter(setting)(DEFAULTS))
+    kind = type(setting_of(DEFAULTS, setting))
     is_whole = type(value) in (int, float) and abs(value) < 2**53 and value == int(value)
     return tuple(value) if isinstance(value, list) else kind(value) if is_whole and kind in (int, float) else value
 

@@ -30,7 +30,7 @@ METHOD_SETTINGS = tuple(
 )
 """Settings of ``blend`` that only some methods read."""
 
-RECIPE_VALUES = {item.name: (item.default, ROBUST.get(item.name)) for item in fields(BlendConfig)}
+RECIPE_VALUES = {item.name: (BlendConfig().value_of(item.name), ROBUST.get(item.name)) for item in fields(BlendConfig)}
 """Values that come from a recipe, not from the user. They are accepted even if no chosen method reads the setting."""
 
 SOLVER_SETTINGS = {*names_with(TrainConfig, Role.CLIPS | Role.SOLVER)} - {*names_with(TrainConfig, Role.AUGMENTATION)}
@@ -81,7 +81,7 @@ def asks_for_online(config: TrainConfig, recipe: TrainConfig, methods: Sequence[
     if lengths and not any(method.estimates_weights and method.has_super_epochs for method in chosen):
         names += ["first_epochs", "next_epochs"]
     changes_later = any(Online().name in readers for readers in unread_settings(methods, config).values())
-    return changes_later or any(getattr(config.blend, name) != getattr(recipe.blend, name) for name in names)
+    return changes_later or any(config.blend.value_of(name) != recipe.blend.value_of(name) for name in names)
 
 
 def repeated_methods(methods: Sequence[str], modalities: Sequence[str], config: TrainConfig) -> dict[str, str]:
@@ -244,8 +244,8 @@ def unread_settings(
     {'blend.staleness': ('online',), 'blend.smoothing': ('tracked', 'probe-free', 'online')}
     """
     recipe = recipe or built_in_defaults(config)
-    defaults = {name: (*RECIPE_VALUES[name], getattr(recipe.blend, name)) for name in METHOD_SETTINGS}
-    is_scheduled = {f"blend.{name}": False for name in defaults if getattr(config.blend, name) not in defaults[name]}
+    defaults = {name: (*RECIPE_VALUES[name], recipe.blend.value_of(name)) for name in METHOD_SETTINGS}
+    is_scheduled = {f"blend.{name}": False for name in defaults if config.blend.value_of(name) not in defaults[name]}
     is_scheduled |= {each.name: True for each in changes_of(config) if each not in changes_of(recipe)}
 
     def reads(method: Method, name: str) -> bool:

@@ -56,7 +56,7 @@ def noise_rule_notes(runs: Sequence[FinishedRun]) -> list[str]:
     if not ruled:
         return []
     methods = method_order(method for method, _ in ruled)
-    flags = to_flags({f"blend.{name}": getattr(BlendConfig(), name) for _, name in ruled})
+    flags = to_flags({f"blend.{name}": BlendConfig().value_of(name) for _, name in ruled})
     return [
         f"The weights of {', '.join(methods)} follow rules against noise, which the paper does not have. The paper's "
         f"method is {' '.join(flags)}."
@@ -72,5 +72,5 @@ def _noise_rules_of(run: FinishedRun) -> list[str]:
     return [
         name
         for name in NOISE_RULES
-        if method.reads(name) and (settings["blend"][name] != getattr(paper, name) or f"blend.{name}" in scheduled)
+        if method.reads(name) and (settings["blend"][name] != paper.value_of(name) or f"blend.{name}" in scheduled)
     ]

@@ -58,7 +58,7 @@ def blends(draw: Draw, config: TrainConfig, heads: Sequence[str]) -> TrialConfig
     _choice(draw, config, "blend.shrinkage", (0.0, "noise", 0.25, 0.5))
     if len(probes) > 1:
         _choice(draw, config, "blend.smoothing", (0.0, 0.3, 0.6))
-    least = max(1 / len(branches_of(heads)), blend.fused_floor)
+    least = max(1 / len(branches_of(heads)), blend.floor)
     _choice(draw, config, "blend.weight_cap", (cap for cap in (0.5, 0.7, 1.0) if cap >= least))
     _draw_rate(draw, config)
     if (decay := config.optim.weight_decay) > 0:
@@ -107,6 +107,6 @@ def _drawn(draw: Draw, config: TrainConfig, method: Method) -> TrialConfig:
     unread = {
         f"blend.{name}": getattr(BlendConfig(), name)
         for name in (*Online.settings, "scale")
-        if not method.reads(name) and getattr(config.blend, name) not in RECIPE_VALUES[name]
+        if not method.reads(name) and config.blend.value_of(name) not in RECIPE_VALUES[name]
     }
     return TrialConfig(method=method, settings=unread | draw.point).without(["method"])

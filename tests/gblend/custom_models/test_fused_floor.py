@@ -84,9 +84,13 @@ def test_the_default_is_the_estimate_with_a_named_tenth():
     assert default == named
 
 
+def test_a_copy_through_json_has_the_floor_of_its_original():
+    copied = BlendConfig(**json.loads(json.dumps(asdict(SCHEDULE))))
+    assert copied == SCHEDULE
+    assert fused_weight(copied) == 0.1
+
+
 def test_everywhere_else_the_default_is_0():
-    assert json.dumps(asdict(BlendConfig())) == json.dumps(asdict(BlendConfig(fused_floor=0.0)))
-    assert repr(BlendConfig()) == repr(BlendConfig(fused_floor=0.0))
     start = {"audio": [1.0, 1.0], "fused": [1.0, 1.0]}
     end = SampleLosses(train={"audio": [0.4, 0.4], "fused": [0, 0]}, valid={"audio": [0.5, 0.5], "fused": [2, 2]})
     assert gb_estimate(SampleLosses(train=start, valid=start), end).weights == (1, 0)
