@@ -12,7 +12,7 @@ from gblend.api.comparison import Comparison, result_of
 from gblend.api.dataset import Dataset
 from gblend.api.run import Run, load_run
 from gblend.api.settings.gpus import require_device, require_gpu_type
-from gblend.api.settings.resolve import resolve_config
+from gblend.api.settings.resolve import resolve_settings
 from gblend.api.training import fit, train_comparison
 from gblend.automl.clip_checks import ClipChecks, check_clips
 from gblend.automl.corrections import check_corrections, is_table_edited
@@ -221,10 +221,11 @@ def _prepare(dataset: Dataset, *, data: str, out: str, measure_by: MeasureBy, en
     # Begun work would keep its modalities, and this model is to read those that the user has added since, too.
     config = replace(features(), measure_by=measure_by, modalities=added_modalities(read_dataset_info(dataset.path)))
     flags = [] if measure_by == "auto" else ["--measure-by", measure_by]
-    resolved = resolve_config(replace(config, missing="zero"), data=dataset.path, out=f"{absolute(out)}/{FINAL}")
-    clips, reads = load_run_data(dataset.path, resolved), {by.reads for by in encoders.values()}
+    resolved = resolve_settings(replace(config, missing="zero"), data=dataset.path, out=f"{absolute(out)}/{FINAL}")
+    clips = load_run_data(dataset.path, resolved.config, basis=resolved.basis)
+    reads = {by.reads for by in encoders.values()}
     is_rewritten = dataset.counts.get("kept_shards") != dataset.counts.get("shards")
-    settings = discard_outdated(absolute(out), clips, resolved, is_rewritten=is_rewritten)
+    settings = discard_outdated(absolute(out), clips, resolved.config, is_rewritten=is_rewritten)
     may_lack_audio = settings.optional_audio and {"rgb", "waveform"} <= reads
     is_complete = all(has.all() for has in all_clips(clips).index.present.values())
     # Otherwise, a clip that lacks audio would be left out, and a model of silent videos would predict no image.
@@ -251,11 +252,18 @@ def _train(
     flags = ["--method", method, "--blend.refit-on", refit_on, *training.flags]
     log_command("train", "features", "--data", training.data, "--out", f"{training.out}/{FINAL}", *flags)
     train_run = partial(again_if_changed, root, lambda: fit(training.data, final, out=run, method=method))
-    config = resolve_config(final, data=data, out=run)
+    resolved = resolve_settings(final, data=data, out=run)
     masks_silence = bool(training.optional_audio) and not checks.is_silence_a_class
     silent = MutedClips(clip_ids=checks.muted, modalities=training.optional_audio) if masks_silence else MutedClips()
     validation = Validation(
-        data=clips, path=data, config=config, run=run, out=f"{root}/{FOLDS}", duplicates=checks.duplicates, muted=silent
+        data=clips,
+        path=data,
+        config=resolved.config,
+        basis=resolved.basis,
+        run=run,
+        out=f"{root}/{FOLDS}",
+        duplicates=checks.duplicates,
+        muted=silent,
     )
     if given == "test" and "test" in clips.splits:
         train_run()

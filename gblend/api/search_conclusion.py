@@ -63,7 +63,7 @@ class Conclusion:
 
         notes = [*search_notes(self.trials, samples), *choice_notes(selection.choice)]
         notes += [*stored_notes(self.prepared.identity), *notes_on_trials(search.out, self.trials)]
-        notes += [note for note in search_leaks(search.data, search.recipe) if note not in notes]
+        notes += [note for note in search_leaks(search.data, search.recipe, search.basis) if note not in notes]
         final = read_final(search.out, selection)
         if final is not None and final.has_new_seeds:
             write_json(f"{search.out}/{FINAL_FILE}", [table.to_json() for table in final.tables])
@@ -201,6 +201,7 @@ class Conclusion:
             search.final_seeds,
             data=search.data,
             out=search.out,
+            basis=search.basis,
             compute=search.compute,
             scales_paper=search.scales_paper_schedule,
         )

@@ -6,6 +6,7 @@ from dataclasses import replace
 from typing import Any
 
 from gblend.config import TrainConfig
+from gblend.config.data_basis import DataBasis
 from gblend.data.annotations import with_annotations
 from gblend.data.clip_index import read_index
 from gblend.data.run_data import HOLDOUT_SPLIT, load_run_data
@@ -22,7 +23,12 @@ from gblend.storage.paths import PathLike, absolute
 
 
 def search_notes(
-    schedule: PathLike | TrialConfig | None, runs: Sequence[FinishedRun], config: TrainConfig, *, data: str
+    schedule: PathLike | TrialConfig | None,
+    runs: Sequence[FinishedRun],
+    config: TrainConfig,
+    *,
+    data: str,
+    basis: DataBasis | None,
 ) -> list[str]:
     """Return the note, if the schedule is a file of a search on this dataset. A `TrialConfig` does not tell."""
     if not schedule or isinstance(schedule, TrialConfig):
@@ -37,7 +43,7 @@ def search_notes(
     # Without its search, a schedule has no directory whose files describe the dataset.
     directory = posixpath.dirname(file) if search else file
     if not about.get("data") or not _is_same_dataset(
-        directory, about, replace(config, fold=search.get("fold", "")), data
+        directory, about, replace(config, fold=search.get("fold", "")), data, basis
     ):
         return []
     split = "test" if any("test" in run.result.scores for run in runs) else "val"
@@ -51,11 +57,13 @@ def search_notes(
     ]
 
 
-def _is_same_dataset(directory: str, about: Mapping[str, Any], config: TrainConfig, data: str) -> bool:
+def _is_same_dataset(
+    directory: str, about: Mapping[str, Any], config: TrainConfig, data: str, basis: DataBasis | None
+) -> bool:
     if is_copy_of_dataset(directory, about, data):
         return True
     try:
-        loaded = load_run_data(data, config)
+        loaded = load_run_data(data, config, basis=basis)
     except InputError:  # No search can have run on these splits.
         return False
     now = DatasetLocation(path=data, checksums=loaded.checksums)

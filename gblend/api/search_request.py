@@ -11,6 +11,7 @@ from gblend.api.settings.resolve import hardware_of_run, resolve_compute, resolv
 from gblend.api.settings.unused_warnings import warn_of_unused_in_search
 from gblend.config import BlendConfig, ComputeConfig, TrainConfig
 from gblend.config.custom_code import name_of, require_importable
+from gblend.config.data_basis import DataBasis
 from gblend.config.origins import TracedConfig
 from gblend.config.settings import flatten_settings
 from gblend.data.run_data import HOLDOUT_SPLIT, load_run_data, pinned, without_test
@@ -177,6 +178,7 @@ def prepare_search(checked: CheckedRequest, *, is_dry_run: bool) -> PreparedSear
             space=request.space,
             seed=request.seed,
             defaults=checked.plain,
+            basis=settings.basis,
         )
     search = _with_seeds(with_rules(replace(search, first_cut=request.first_cut_epoch)), request)
     options = search_options(search, request.algorithm, request.scheduler, request.num_samples)
@@ -228,16 +230,17 @@ def open_search(
     space: str,
     seed: int,
     defaults: TrainConfig | None = None,
+    basis: DataBasis | None = None,
 ) -> tuple[Search, Mapping[str, Task], Plan]:
     """Return a search on these data, their tasks, and a plan of runs that are as large as its trials."""
-    loaded = load_run_data(data, config)
+    loaded = load_run_data(data, config, basis=basis)
     (split,) = without_test(loaded, data).splits
     if split == HOLDOUT_SPLIT:
         # With a share of 0, the holdout set would be val, which must choose nothing if the winner is compared on it.
         config = config.with_settings(
             {"blend.holdout_share": config.blend.holdout_share or BlendConfig().holdout_share}
         )
-        loaded = load_run_data(data, config)
+        loaded = load_run_data(data, config, basis=basis)
         logger.info(
             f"trials are scored on {len(loaded.heldout):,} clips that are held out of train (--blend.holdout-share "
             f"{config.blend.holdout_share:g}), and the winner is compared on {', '.join(loaded.splits)}"
@@ -250,6 +253,7 @@ def open_search(
         [seed],
         compute=compute,
         recipe=defaults,
+        basis=basis,
         directory_of=lambda run: f"{out}/final/{run.name}",
         group=out,
     )
@@ -265,6 +269,7 @@ def open_search(
         seed=seed,
         compute=compute,
         location=DatasetLocation.of(data, loaded),
+        basis=loaded.basis,
         first_data=begun.data if begun else "",
         first_micro_batches=begun and begun.micro_batches,
         defaults=defaults,

@@ -17,6 +17,7 @@ from gblend.api.settings.resolve import Schedule, resolve_compute, resolve_setti
 from gblend.api.settings.training_clips import group_by_training_clips
 from gblend.api.settings.unused_warnings import warn_of_unused_settings
 from gblend.config import ComputeConfig, TrainConfig
+from gblend.config.data_basis import DataBasis
 from gblend.data.annotations import fold_column
 from gblend.dry_run.estimate import TrainingEstimate
 from gblend.dry_run.job import delete_dry_run, dry_run_plans
@@ -135,11 +136,11 @@ def fit(
     require(after_epoch is None or callable(after_epoch), "after_epoch", "a function", repr(after_epoch))
     compute = resolve_compute(compute, data, has_callback=after_epoch is not None)
 
-    def choose(config: TrainConfig, schedule: TrialConfig | None) -> list[str]:
+    def choose(config: TrainConfig, schedule: TrialConfig | None, basis: DataBasis | None) -> list[str]:
         if stored and stored.method and not (method or schedule):
             name = method_name(split_settings(stored.method)[0])  # The file has their values, and flags must win.
             return [override_implied(name, config, implied_settings(name))]
-        return [method_name(method) if method else method_to_fit(data, out, config, schedule)]
+        return [method_name(method) if method else method_to_fit(data, out, config, schedule, basis)]
 
     require(not (dry_run and after_epoch), "after_epoch", "None in a dry run, which has no scores", repr(after_epoch))
     require_no_live_comparison(out)
@@ -156,6 +157,7 @@ def fit(
                 [seed],
                 compute=compute,
                 recipe=resolved.preset,
+                basis=resolved.basis,
                 directory_of=lambda run: out if run.method == name else f"{out}/probes/{run.name}",
                 read_only=dry_run,
             )
@@ -172,7 +174,8 @@ def fit(
         if not plan.pending:  # Otherwise the workers have logged it.
             keep_choices(finished, config.measure_by)
             logger.info(result_text(finished.result))
-        comparison = compare_runs([finished], search_notes=search_notes(schedule, [finished], config, data=data))
+        of_search = search_notes(schedule, [finished], config, data=data, basis=resolved.basis)
+        comparison = compare_runs([finished], search_notes=of_search)
         update_report(comparison, out=f"{out}/{REPORT_FILE}", title=f"{name} on {data}", data=data, next_steps=[])
     if callback:
         callback.after_run(finished)
@@ -338,6 +341,7 @@ def train_comparison(
             later_methods=names,
             compute=compute,
             recipe=resolved.preset,
+            basis=resolved.basis,
             directory_of=lambda run: f"{out}/runs/{run.name}",
             group=out,
             read_only=dry_run,
@@ -348,7 +352,9 @@ def train_comparison(
             plans = join_refusals(
                 partial(plan_fold, *group, seeds=its_seeds)
                 for fold, its_seeds in each_fold.items()
-                for group in group_by_training_clips(replace(config, fold=fold), names, data=data, out=out)
+                for group in group_by_training_clips(
+                    replace(config, fold=fold), names, data=data, out=out, basis=resolved.basis
+                )
             )
         if not all(plan.splits for plan in plans):
             raise InputError(f"no clip of val or test in {data} has a label to compare by; `gblend train` needs none")
@@ -364,9 +370,8 @@ def train_comparison(
         # A later command may add methods to tuned runs without naming the schedule.
         has_earlier = sum(plan.pending for plan in plans) < len(runs)
         earlier = read_stored_table(out).get(SEARCH_NOTES, ()) if has_earlier else ()
-        result = compare_runs(
-            runs, data=data, baseline=row, search_notes=search_notes(schedule, runs, config, data=data) or earlier
-        )
+        of_search = search_notes(schedule, runs, config, data=data, basis=resolved.basis)
+        result = compare_runs(runs, data=data, baseline=row, search_notes=of_search or earlier)
         comparison = Comparison(result, path=out, data=data, commands=commands, advise=advise)
         save(comparison, out)
     trained = [run for run in runs if run.history]

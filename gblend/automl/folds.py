@@ -9,6 +9,7 @@ import torch
 
 from gblend.automl.clip_checks import FOLDS
 from gblend.config import TrainConfig
+from gblend.config.data_basis import DataBasis
 from gblend.data.batches import MIN_CLIPS
 from gblend.data.clip_contents import MutedClips
 from gblend.data.clip_index import ClipIndex
@@ -67,6 +68,8 @@ class Validation:
     data: RunData
     path: str
     config: TrainConfig
+    basis: DataBasis | None = None
+    """That of the final run, if it has begun."""
     run: str
     """The final run, whose temperature the folds get."""
     out: str
@@ -127,7 +130,15 @@ class Validation:
         return replace(first, unlike=unlike[0])
 
     def _fold(self, mask: np.ndarray, groups: np.ndarray) -> Fold:
-        return Fold(data=self.path, config=self.config, is_held_out=mask, groups=groups, out=self.out, muted=self.muted)
+        return Fold(
+            data=self.path,
+            config=self.config,
+            basis=self.basis,
+            is_held_out=mask,
+            groups=groups,
+            out=self.out,
+            muted=self.muted,
+        )
 
     def _join(self, folds: list[Fold], logits: list[np.ndarray], groups: np.ndarray, source: Source) -> UnseenClips:
         rows, heads = np.concatenate([np.flatnonzero(fold.is_held_out) for fold in folds]), min(map(len, logits))

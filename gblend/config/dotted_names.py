@@ -77,9 +77,9 @@ def checked_name(part: Any, name: str, prefix: str = "") -> str:
 
 
 def setting_names(config: Any, prefix: str = "") -> list[str]:
-    """Return the dotted names of all settings. A field that does not count in comparisons is none."""
+    """Return the dotted names of all settings."""
     names = []
-    for field in (field for field in fields(config) if field.compare):
+    for field in fields(config):
         value = getattr(config, field.name)
         names += setting_names(value, f"{prefix}{field.name}.") if is_dataclass(value) else [f"{prefix}{field.name}"]
     return names

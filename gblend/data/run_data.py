@@ -97,7 +97,9 @@ class RunData:
         return {key: len(task.classes) for key, task in self.tasks.items()}
 
 
-def load_run_data(data: str, config: TrainConfig, feeding: LoaderSettings | None = None) -> RunData:
+def load_run_data(
+    data: str, config: TrainConfig, feeding: LoaderSettings | None = None, *, basis: DataBasis | None = None
+) -> RunData:
     """Open a dataset directory for a configuration.
 
     This opens the training split, and those of ``val`` and ``test`` that have clips with labels. There may be none.
@@ -106,13 +108,14 @@ def load_run_data(data: str, config: TrainConfig, feeding: LoaderSettings | None
         data: Dataset directory.
         config: Settings that select clips and modalities and shape the inputs.
         feeding: Loader processes and cache, which do not change the batches. None reads clips in this process.
+        basis: The ``basis`` of an earlier result, to read a dataset as it was then, before modalities were added.
 
     Raises:
         InputError: The dataset is not finished, a split has no usable clip, train shares a source video with another
             split, a modality is not stored, a task has no labels, or stored frames are smaller than the model's
             input.
     """
-    source = open_source(data, config, feeding)
+    source = open_source(data, config, feeding, begun=basis)
     info, reader, memory, modalities = source.info, source.reader, source.memory, source.basis.modalities
     require_size(info.features, config.input, modalities)
     clips = open_run_clips(source, config)
@@ -165,11 +168,11 @@ def load_run_data(data: str, config: TrainConfig, feeding: LoaderSettings | None
 
 
 def pinned(config: TrainConfig, loaded: RunData) -> TrainConfig:
-    """Return the settings with which every process of a job opens these clips, or learns that they have changed.
+    """Return the settings with which every process of a job opens these clips, together with their ``basis``.
 
-    Labels may be corrected, and modalities added, while the runs are trained.
+    Labels may be corrected while the runs are trained.
     """
-    return replace(config, annotations_file=loaded.annotations_file, basis=loaded.basis)
+    return replace(config, annotations_file=loaded.annotations_file)
 
 
 def _with_source_statistics(columns: dict[str, TensorSpec], config: TrainConfig) -> dict[str, TensorSpec]:

@@ -29,21 +29,24 @@ class RunSource:
     """Those that ``dataset.json`` names, which may be more than former annotations need."""
 
 
-def modalities_of(info: DatasetInfo, config: TrainConfig) -> tuple[str, ...]:
+def modalities_of(info: DatasetInfo, config: TrainConfig, basis: DataBasis | None) -> tuple[str, ...]:
     """Return the modalities of a run. Begun work keeps those that it began with, if its settings name none."""
-    return resolve_modalities(info, config.modalities or (config.basis.modalities if config.basis else ()))
+    return resolve_modalities(info, config.modalities or (basis.modalities if basis else ()))
 
 
-def open_source(data: str, config: TrainConfig, feeding: LoaderSettings | None = None) -> RunSource:
+def open_source(
+    data: str, config: TrainConfig, feeding: LoaderSettings | None = None, *, begun: DataBasis | None = None
+) -> RunSource:
     """Open a dataset. It is an `InputError` if its shards are no longer those that the running job began with."""
-    present, begun = read_dataset_info(data), config.basis
+    present = read_dataset_info(data)
     info = with_annotations(data, present, config.annotations_file or present.annotations)
     counts_removed = begun is not None and begun.counts_removed
     if counts_removed:
         info = replace(info, columns=info.columns | specs_of_all_rows(data, present))
     else:
         info = with_columns_in_use(data, info)
-    modalities = modalities_of(replace(info, present=present.present), config)  # Former annotations have no counts.
+    # Former annotations have no counts.
+    modalities = modalities_of(replace(info, present=present.present), config, begun)
     long = [name for name in modalities if name in info.columns and is_shortened(info.columns[name])]
     if begun is not None:
         columns = {

@@ -115,8 +115,8 @@ def _setup(directory: str, settings: Settings, spec: RunSpec, *, path: str) -> R
     if config.init:
         job = above.rpartition("/")[0] if above.endswith(("/runs", "/probes")) else directory
         config = replace(config, init=find_source_copy(directory) or find_source_copy(job) or config.init)
-    config = replace(config, basis=find_basis(directory, settings, path, annotations_file=config.annotations_file))
-    data = load_run_data(path, config)
+    basis = find_basis(directory, settings, path, annotations_file=config.annotations_file)
+    data = load_run_data(path, config, basis=basis)
     if data.fingerprint != settings["data_fingerprint"]:
         raise InputError(f"{directory} has not finished, and the clips of its dataset have changed; train it again")
     if data.inputs is not None:

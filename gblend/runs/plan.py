@@ -12,6 +12,7 @@ import torch
 
 from gblend.config import ComputeConfig, TrainConfig
 from gblend.config.custom_code import MOVE_TO_MODULE, require_importable
+from gblend.config.data_basis import DataBasis
 from gblend.data.batches import training_batches
 from gblend.data.clip_counts import ClipCounts
 from gblend.data.clip_lengths import short_clip_notes
@@ -78,6 +79,8 @@ class Plan:
     data: str
     """Dataset directory, which every worker must be able to read."""
     config: TrainConfig
+    basis: DataBasis | None = None
+    """How every process reads the dataset, to which modalities may be added while the runs are trained."""
     runs: tuple[PlannedRun, ...]
     """All runs in the order of training: a run comes after those that it builds on."""
     workers: int = 1
@@ -139,6 +142,7 @@ def make_plan(
     later_methods: Sequence[str] = (),
     test: Literal["scored", "hidden"] = "scored",
     recipe: TrainConfig | None = None,
+    basis: DataBasis | None = None,
     group: str = "",
     read_only: bool = False,
 ) -> Plan:
@@ -146,7 +150,8 @@ def make_plan(
 
     ``later_methods`` are methods of other runs that will build on the planned runs. Settings that only those methods
     read are accepted, and so are the settings of ``recipe``. All run directories with other settings are named in one
-    `OtherRunsError`. ``group`` is `Plan.group`. With ``read_only``, finished runs are not tidied up.
+    `OtherRunsError`. ``basis`` is that of begun work, and ``group`` is `Plan.group`. With ``read_only``, finished runs
+    are not tidied up.
     """
     if not methods or not seeds:
         raise InputError(f"at least one method and one seed are needed, got {list(methods)} and {list(seeds)}")
@@ -158,7 +163,7 @@ def make_plan(
             require_importable(name, setting=setting, remedy=f"{MOVE_TO_MODULE}, or set ComputeConfig(in_process=True)")
     # Finished runs outlive their source, and no check depends on its statistics.
     loaded = load_run_data(
-        data, replace(config, standardized_by_source=()), LoaderSettings(memory_bytes=compute.memory_bytes)
+        data, replace(config, standardized_by_source=()), LoaderSettings(memory_bytes=compute.memory_bytes), basis=basis
     )
     configs = {name: with_own_settings(name, config) for name in methods}
     if any(each.patience for each in configs.values()) and "val" not in loaded.splits:
@@ -217,6 +222,7 @@ def make_plan(
     return Plan(
         data=data,
         config=pinned(config, loaded),
+        basis=loaded.basis,
         runs=tuple(runs),
         workers=compute.world_size,
         memory_bytes=max((network.memory_bytes for network in networks), default=0),

@@ -12,6 +12,7 @@ from dataclasses import dataclass, replace
 from typing import Any
 
 from gblend.config import BlendConfig, ComputeConfig, TrainConfig
+from gblend.config.data_basis import DataBasis
 from gblend.config.settings import parse_change, settings_to_repeat
 from gblend.config.versions import VERSION_KEY, settings_to_hash, upgrade_settings
 from gblend.methods import Equal, Online, RunSpec, find_method
@@ -118,7 +119,7 @@ def _paper_settings() -> dict[str, Any]:
     All rows start from the same models, so that the schedule is not credited with pre-training.
     """
     names = [name for name in METHOD_SETTINGS if name not in ("probes", "start")]
-    return {f"blend.{name}": getattr(BlendConfig(), name) for name in names}
+    return {f"blend.{name}": BlendConfig().value_of(name) for name in names}
 
 
 def plan_rows(
@@ -129,6 +130,7 @@ def plan_rows(
     data: str,
     out: str,
     compute: ComputeConfig,
+    basis: DataBasis | None = None,
     scales_paper: bool = True,
 ) -> list[Row]:
     """Plan the runs of the final comparison, with seeds that the search has not used. Equal rows share their runs."""
@@ -144,7 +146,15 @@ def plan_rows(
             return f"{directory}/{run.name}"
 
         plan = make_plan(
-            data, config, [row.method], seeds, compute=compute, directory_of=run_directory, recipe=recipe, group=out
+            data,
+            config,
+            [row.method],
+            seeds,
+            compute=compute,
+            directory_of=run_directory,
+            recipe=recipe,
+            basis=basis,
+            group=out,
         )
         label = {row.method: "", PAPER_SCHEDULE: paper_label(config.to_json())}.get(name, name)
         rows[name] = Row(name=name, method=row.method, plan=replace(plan, label=label, method_names=method_names(row)))

@@ -152,6 +152,7 @@ def plan_race(search: Search, trial: Trial, seeds: Sequence[int]) -> Plan:
         directory_of=lambda run: f"{search.out}/{RACE_DIRECTORY}/{trial.number:04d}/{run.name}",
         test="hidden",
         recipe=search.recipe,
+        basis=search.basis,
         group=search.out,
     )
     return replace(plan, label=f"trial {trial.number}", method_names=method_names(trial.trial_config))

@@ -105,7 +105,7 @@ def _draw_rate(draw: Draw, config: TrainConfig) -> None:
 def _drawn(draw: Draw, config: TrainConfig, method: Method) -> TrialConfig:
     """Return the settings drawn so far. Flags for ``online`` that this method would refuse get their defaults."""
     unread = {
-        f"blend.{name}": getattr(BlendConfig(), name)
+        f"blend.{name}": BlendConfig().value_of(name)
         for name in (*Online.settings, "scale")
         if not method.reads(name) and config.blend.value_of(name) not in RECIPE_VALUES[name]
     }

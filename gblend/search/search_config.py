@@ -10,6 +10,7 @@ from dataclasses import dataclass, replace
 from typing import Any, Literal, cast
 
 from gblend.config import ComputeConfig, TrainConfig
+from gblend.config.data_basis import DataBasis
 from gblend.config.versions import VERSION
 from gblend.data.clip_index import ClipIndex
 from gblend.data.run_data import load_run_data, without_test
@@ -58,6 +59,8 @@ class Search:
     compute: ComputeConfig
     location: DatasetLocation | None = None
     """Checksums of the clips, by which the dataset is known at another path."""
+    basis: DataBasis | None = None
+    """How all its runs read the dataset."""
     first_data: str = ""
     """Path of the dataset when the search began, if it has begun. The names of shared runs have a hash of it."""
     first_micro_batches: int | None = None
@@ -108,11 +111,11 @@ class Search:
         """Return the modalities of a trial, which a space may change."""
         if config.modalities == self.recipe.modalities:
             return self.modalities
-        return modalities_of(read_dataset_info(self.data), config)
+        return modalities_of(read_dataset_info(self.data), config, self.basis)
 
     def scored_clips(self, config: TrainConfig) -> ClipIndex:
         """Return the clips on which a trial with these settings is scored."""
-        (clips,) = without_test(load_run_data(self.data, config), self.data).splits.values()
+        (clips,) = without_test(load_run_data(self.data, config, basis=self.basis), self.data).splits.values()
         return cast(StoredClipDataset, clips).index
 
     def epochs_of(self, trial_config: TrialConfig) -> int:

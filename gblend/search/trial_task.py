@@ -15,6 +15,7 @@ from typing import Any
 import ray
 
 from gblend.config import BlendConfig, TrainConfig
+from gblend.config.data_basis import DataBasis
 from gblend.config.roles import Role, names_with
 from gblend.config.versions import settings_to_hash
 from gblend.methods import Online, RunSpec, needed_runs
@@ -46,6 +47,7 @@ class TrialTask:
     number: int
     data: str
     config: TrainConfig
+    basis: DataBasis | None = None
     run: RunSpec
     trial_directory: str
     first_cut: int
@@ -86,6 +88,7 @@ class TrialTask:
         plan = Plan(
             data=self.data,
             config=self.config,
+            basis=self.basis,
             runs=(),
             test="hidden",
             label=self.title,
@@ -195,6 +198,7 @@ def add_trial(
             directory_of=lambda spec: f"{directory}/{spec.name}",
             later_methods=[Online().name],
             test="hidden",
+            basis=search.basis,
             group=search.out,
         )
         for planned in plan.unfinished:
@@ -204,6 +208,7 @@ def add_trial(
             number=number,
             data=search.data,
             config=config,
+            basis=search.basis,
             run=run,
             trial_directory=trial_directory(search.out, number),
             first_cut=search.first_cut_of(trial_config),

@@ -14,6 +14,7 @@ import torch
 from jaxtyping import Bool, Float
 
 from gblend.config import ComputeConfig, TrainConfig
+from gblend.config.data_basis import DataBasis
 from gblend.data.clip_contents import MutedClips
 from gblend.data.folds import group_folds
 from gblend.data.run_data import RunData, join_clips, load_run_data, with_training_clips
@@ -68,6 +69,7 @@ class Fold:
 
     data: str
     config: TrainConfig
+    basis: DataBasis | None = None
     is_held_out: Bool[np.ndarray, " clips"]
     """Mask of `all_clips`."""
     groups: np.ndarray
@@ -87,7 +89,7 @@ class Fold:
 
     def work(self, process: WorkerProcess) -> None:
         """Save `logits_by_modality` at temperature 1."""
-        data = load_run_data(self.data, self.config, process.loader_settings)
+        data = load_run_data(self.data, self.config, process.loader_settings, basis=self.basis)
         clips = all_clips(data)
         if data.inputs is not None and not all(has.all() for has in self.muted.masked(clips.index).present.values()):
             data = replace(data, inputs=data.inputs.with_encoders(self.data))  # For the regression without audio.

@@ -18,6 +18,7 @@ import ray
 from ray.util.queue import Empty, Queue
 
 from gblend.config import ComputeConfig
+from gblend.config.data_basis import DataBasis
 from gblend.data.run_data import load_run_data
 from gblend.estimation.probes import PollProbes, ProbeTask, run_probe
 from gblend.process.durations import LINE_EVERY_S, Timer
@@ -94,6 +95,7 @@ class TrainProbe:
     """Ray reference to the `ProbeTask`, of which all workers read one copy."""
     branch: str
     data: str
+    basis: DataBasis | None = None
     directory: str = ""
     needed: Mapping[str, str] = field(default_factory=dict)
     epochs: float = 1.0
@@ -106,15 +108,17 @@ class TrainProbe:
     def work(self, process: WorkerProcess) -> State:
         """Train the probe, and return the measured losses."""
         task: ProbeTask = ray.get(self.probes)
-        data = load_run_data(self.data, task.config, process.loader_settings)
+        data = load_run_data(self.data, task.config, process.loader_settings, basis=self.basis)
         return run_probe(task, self.branch, data, device=process.device, compute=process.compute)
 
 
 @contextmanager
-def serve_probes(data: str, compute: ComputeConfig, *, listener: Listener, storage: str) -> Iterator[ProbeClient]:
+def serve_probes(
+    data: str, compute: ComputeConfig, *, listener: Listener, storage: str, basis: DataBasis | None = None
+) -> Iterator[ProbeClient]:
     """Train the probes of runs that are trained one after another, and yield the client for them.
 
-    ``storage`` is a directory shared by the nodes, for Ray Train.
+    ``storage`` is a directory shared by the nodes, for Ray Train. ``basis`` is that of the runs' plans.
     """
     from gblend.workers.ray_group import make_ray_worker  # Only here, because workers import this module, too.
 
@@ -124,7 +128,7 @@ def serve_probes(data: str, compute: ComputeConfig, *, listener: Listener, stora
         of_probe = replace(compute, workers=workers, min_workers=None, parallel_runs=None)
         return make_ray_worker(name, compute=of_probe, listener=listener, storage=storage)
 
-    service = ProbeService(data=data, compute=compute, client=client, make_worker=make_worker)
+    service = ProbeService(data=data, basis=basis, compute=compute, client=client, make_worker=make_worker)
     thread = threading.Thread(target=service.serve, daemon=True)
     thread.start()
     try:
@@ -145,6 +149,7 @@ class ProbeService:
     """
 
     data: str
+    basis: DataBasis | None = None
     compute: ComputeConfig
     client: ProbeClient
     make_worker: Callable[[str, int], Worker]
@@ -196,7 +201,9 @@ class ProbeService:
         # One copy for all workers. The driver owns it, because the worker that sent the task may be lost.
         probes, name = ray.put(task), task.name
         queue = RunQueue(
-            TrainProbe(title=f"the probe of {branch} of {name}", probes=probes, branch=branch, data=self.data)
+            TrainProbe(
+                title=f"the probe of {branch} of {name}", probes=probes, branch=branch, data=self.data, basis=self.basis
+            )
             for branch in new
         )
         thread = threading.Thread(target=self.train, args=(task, new, queue), daemon=True)

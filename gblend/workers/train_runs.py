@@ -270,7 +270,7 @@ def cluster_workers(
     log_engine("train", ray_engine(compute))
     with (
         listen_to_workers(compute) as listener,
-        serve_probes(plans[0].data, compute, listener=listener, storage=storage)
+        serve_probes(plans[0].data, compute, listener=listener, storage=storage, basis=plans[0].basis)
         if spread
         else nullcontext() as submit_probes,
     ):

@@ -118,7 +118,7 @@ class WorkerProcess:
         )
 
     def _open_clips(self, plan: Plan) -> RunData:
-        data = load_run_data(plan.data, plan.config, self.loader_settings)
+        data = load_run_data(plan.data, plan.config, self.loader_settings, basis=plan.basis)
         # The plan's notes count test clips too, so runs without that split make their own.
         data = replace(data, audio_notes=plan.audio_notes) if plan.test == "scored" else without_test(data, plan.data)
         if self.compute.ingest == "ray":

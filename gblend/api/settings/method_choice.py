@@ -5,6 +5,7 @@ from collections.abc import Sequence
 
 from gblend.api.settings.begun_work import started_settings
 from gblend.config import TrainConfig
+from gblend.config.data_basis import DataBasis
 from gblend.data.run_source import modalities_of
 from gblend.methods import MethodLike, Online, method_name
 from gblend.methods.planning import (
@@ -26,23 +27,30 @@ from gblend.storage.files import exists
 logger = logging.getLogger(__name__)
 
 
-def method_to_fit(data: str, out: str, config: TrainConfig, schedule: TrialConfig | None) -> str:
+def method_to_fit(
+    data: str, out: str, config: TrainConfig, schedule: TrialConfig | None, basis: DataBasis | None = None
+) -> str:
     """Return the method to train if the user names none."""
     if schedule is not None:
         return schedule.method
     stored = read_json(f"{out}/{CONFIG_FILE}") if exists(f"{out}/{CONFIG_FILE}") else None
     if isinstance(stored, dict) and "method" in stored:
         return str(stored["method"])
-    modalities = modalities_of(read_dataset_info(data), config)
+    modalities = modalities_of(read_dataset_info(data), config, basis)
     pretrains = pretrains_by_default(started_settings(out, has_multi_label=False))
     return default_method(modalities, config, built_in_defaults(config), pretrains=pretrains)
 
 
 def methods_to_compare(
-    methods: Sequence[MethodLike], data: str, out: str, config: TrainConfig, schedule: TrialConfig | None
+    methods: Sequence[MethodLike],
+    data: str,
+    out: str,
+    config: TrainConfig,
+    schedule: TrialConfig | None,
+    basis: DataBasis | None,
 ) -> tuple[str, ...]:
     """Return the names of the methods to compare."""
-    modalities = modalities_of(read_dataset_info(data), config)
+    modalities = modalities_of(read_dataset_info(data), config, basis)
     names = [*map(method_name, methods)] or [
         *default_methods(modalities, config),
         *([schedule.method] if schedule else []),

@@ -38,6 +38,7 @@ from gblend.api.settings.weight_settings import (
 from gblend.config import ComputeConfig, TrainConfig
 from gblend.config.automatic_rules import RULES_WITHOUT_FLAG
 from gblend.config.compute_config import GPU_SETTINGS
+from gblend.config.data_basis import DataBasis
 from gblend.config.model_config import AFTER_REGRESSION
 from gblend.config.origins import Origin, TracedConfig
 from gblend.config.settings import Settings, setting_of, settings_to_repeat, to_flags
@@ -93,8 +94,8 @@ Schedule = PathLike | TrialConfig
 """``best.json`` of a search, or its contents."""
 
 
-ChooseMethods = Callable[[TrainConfig, TrialConfig | None], Sequence[str]]
-"""Returns the names of the methods to train, given the settings so far and the schedule."""
+ChooseMethods = Callable[[TrainConfig, TrialConfig | None, DataBasis | None], Sequence[str]]
+"""Returns the names of the methods to train, given the settings so far, the schedule and `Resolved.basis`."""
 
 
 @dataclass(frozen=True, kw_only=True, slots=True)
@@ -107,6 +108,8 @@ class Resolved(TracedConfig):
     methods: tuple[str, ...]
     folds: tuple[str, ...]
     """The values of ``fold`` in a cross-validation."""
+    basis: DataBasis | None
+    """How the work that has begun reads its dataset."""
 
 
 def resolve_settings(
@@ -114,7 +117,7 @@ def resolve_settings(
     *,
     data: str,
     out: str,
-    compute: ComputeConfig,
+    compute: ComputeConfig | None = None,
     schedule: Schedule | None = None,
     init: PathLike | None = None,
     choose_methods: ChooseMethods = lambda *_: (),
@@ -125,6 +128,7 @@ def resolve_settings(
 
     Without ``checks_inputs``, the settings only serve for a comparison with others, so the dataset need not suit them.
     """
+    compute = compute or ComputeConfig()
     file = "" if isinstance(schedule, TrialConfig) or not schedule else path_text(schedule)
     if not isinstance(schedule, TrialConfig):
         schedule = read_schedule(file, for_gpus=bool(compute.gpus)) if file else None
@@ -162,15 +166,15 @@ def resolve_settings(
     basis = started_basis(out, data, traced.config) if begun else None
     if basis is not None and not traced.config.modalities:
         _log_kept_modalities(basis.modalities, info, traced.config)
-    traced = _with_dataset(replace(traced, config=replace(traced.config, basis=basis)), info, data)
+    traced = _with_dataset(traced, info, data, basis)
     if checks_inputs:
         if not stored:  # A run as a recipe is repeated with its windows.
             traced = with_windows_of_encoders(traced, begun, info.features)
-        _require_inputs(traced.config, info, data)
+        _require_inputs(traced.config, info, data, basis)
         if trained is not None:
             warn_of_other_windows(traced.config, trained, stored_fps=info.features.rgb.fps)
     with traced.explain_errors():
-        names = choose_methods(traced.config, schedule)
+        names = choose_methods(traced.config, schedule, basis)
         of_user = traced.names_from(Origin.USER)
         methods = tuple(dict.fromkeys(override_implied(name, traced.config, of_user) for name in names))
         folds = _folds(data, info, traced.config, fold_column) if fold_column else ()
@@ -188,13 +192,19 @@ def resolve_settings(
             traced = traced.fill(chosen, Origin.HARDWARE)
             _warn_of_other_choices(chosen, of_run)
     return Resolved(
-        config=traced.config, origins=traced.origins, preset=preset, schedule=schedule, methods=methods, folds=folds
+        config=traced.config,
+        origins=traced.origins,
+        preset=preset,
+        schedule=schedule,
+        methods=methods,
+        folds=folds,
+        basis=basis,
     )
 
 
 def resolve_config(config: Recipe, *, data: str, out: str) -> TrainConfig:
     """Return the settings without a schedule, GPUs or methods."""
-    return resolve_settings(config, data=data, out=out, compute=ComputeConfig()).config
+    return resolve_settings(config, data=data, out=out).config
 
 
 def _chosen_settings(
@@ -283,13 +293,13 @@ def _log_kept_modalities(kept: Sequence[str], info: DatasetInfo, config: TrainCo
         logger.warning(f"note: the work in --out keeps the modalities that it began with: {', '.join(kept)}")
 
 
-def _with_dataset(traced: TracedConfig, info: DatasetInfo, data: str) -> TracedConfig:
+def _with_dataset(traced: TracedConfig, info: DatasetInfo, data: str, basis: DataBasis | None) -> TracedConfig:
     """Fill in what a recipe leaves to the dataset."""
     config = traced.config
     clips = count_used(with_annotations(data, info, config.annotations_file or info.annotations))
     settings = settings_to_repeat(config, for_dataset(config, clips=clips))
     if config.base_recipe == features().base_recipe and not config.modalities:
-        settings["modalities"] = config.basis.modalities if config.basis else added_modalities(info)
+        settings["modalities"] = basis.modalities if basis else added_modalities(info)
     if config.base_recipe == pretrained().base_recipe and not config.init:
         unread = [name for name in pretrained().modalities if name not in (config.modalities or info.modalities)]
         traced = traced.fill({f"model.encoders.{name}": None for name in unread}, Origin.DATASET)
@@ -298,11 +308,11 @@ def _with_dataset(traced: TracedConfig, info: DatasetInfo, data: str) -> TracedC
     return traced.set({Origin.DATASET: settings})
 
 
-def _require_inputs(config: TrainConfig, info: DatasetInfo, data: str) -> None:
+def _require_inputs(config: TrainConfig, info: DatasetInfo, data: str, basis: DataBasis | None) -> None:
     """Raise `InputError` if a dataset lacks what the recipe of a configuration is made for."""
     if config.base_recipe == features().base_recipe and not config.modalities:
         raise InputError(f"the recipe features needs feature vectors, which {data} lacks; add some with `gblend embed`")
-    check_features(config, config.modalities or modalities_of(info, config), info, data)
+    check_features(config, config.modalities or modalities_of(info, config, basis), info, data)
     if config.base_recipe == pretrained().base_recipe and not (config.init or config.model.encoders.pretrained()):
         raise InputError(
             "the recipe pretrained has no pre-trained encoder left to fine-tune; add rgb or waveform to "

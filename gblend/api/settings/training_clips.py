@@ -5,6 +5,7 @@ from collections.abc import Sequence
 
 from gblend.api.settings.begun_work import stored_settings
 from gblend.config import TrainConfig
+from gblend.config.data_basis import DataBasis
 from gblend.data.run_source import modalities_of
 from gblend.methods import method_name
 from gblend.methods.own_settings import TRAIN_ON, join_settings
@@ -21,13 +22,13 @@ def has_choice_of_clips(config: TrainConfig, data: str) -> bool:
 
 def choose_training_clips(config: TrainConfig, methods: Sequence[str], data: str) -> str:
     """Return ``blend.train_on`` for new work. All methods of a comparison get the same clips."""
-    if needing := needing_holdout(methods, modalities_of(read_dataset_info(data), config), config):
+    if needing := needing_holdout(methods, modalities_of(read_dataset_info(data), config, None), config):
         logger.info(f"holdout clips are needed by {', '.join(needing)}")
     return "rest" if needing else "all"
 
 
 def group_by_training_clips(
-    config: TrainConfig, methods: Sequence[str], *, data: str, out: str
+    config: TrainConfig, methods: Sequence[str], *, data: str, out: str, basis: DataBasis | None
 ) -> list[tuple[TrainConfig, list[str]]]:
     """Return the settings and the methods of each plan.
 
@@ -35,7 +36,7 @@ def group_by_training_clips(
     """
     if config.blend.train_on != "all" or not has_choice_of_clips(config, data):
         return [(config, list(methods))]
-    modalities = modalities_of(read_dataset_info(data), config)
+    modalities = modalities_of(read_dataset_info(data), config, basis)
     begun = {stored.get("method") for stored in stored_settings(out)}
     needing = [name for name in methods if needing_holdout([name], modalities, config, has_begun=name in begun)]
     renamed = [method_name(join_settings(name, {TRAIN_ON: "rest"})) for name in needing]

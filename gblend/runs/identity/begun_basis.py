@@ -48,7 +48,7 @@ def find_basis(directory: str, stored: Settings, data: str, *, annotations_file:
         candidates = [(location.basis, [location.basis.features])]
     for basis, versions in candidates:
         with suppress(InputError):  # The dataset cannot be read in that way. The job reports what its own way lacks.
-            source = open_source(data, replace(config, basis=basis))
+            source = open_source(data, config, begun=basis)
             features = [each for each in versions if stores_alike(each, info.features, source.basis.modalities)]
             fingerprints = open_run_clips(source, config, features=features).fingerprints if features else []
             if stored.get("data_fingerprint") in fingerprints:

@@ -10,6 +10,7 @@ from dataclasses import dataclass, replace
 import numpy as np
 
 from gblend.config import TrainConfig
+from gblend.config.data_basis import DataBasis
 from gblend.config.roles import Role, names_with
 from gblend.config.settings import flatten_settings, with_defaults
 from gblend.data.run_data import HOLDOUT_SPLIT, RunData, load_run_data
@@ -116,9 +117,9 @@ def training_leaks(sources: Sequence[SeenClips], loaded: RunData, *, own: SeenCl
     return notes
 
 
-def search_leaks(data: str, config: TrainConfig) -> list[str]:
+def search_leaks(data: str, config: TrainConfig, basis: DataBasis | None) -> list[str]:
     """Return the notes of a search that its plan lacks, which checks only ``init``. Its trials do not get test."""
-    loaded = load_run_data(data, config)
+    loaded = load_run_data(data, config, basis=basis)
     assert loaded.inputs is not None, "the clips come from a dataset directory"
     loaded = replace(loaded, inputs=loaded.inputs.with_encoders(data))
     return training_leaks(seen_by_sources(loaded, init="", data=data), loaded, own=seen_in_training(loaded, ()))

@@ -99,7 +99,8 @@ def test_a_worker_notices_other_values_under_the_same_annotations(features):
     features.write("clip00")
     shutil.rmtree(features.data)
     features.store()
-    for read in (lambda: gb.load_run_data(str(features.data), pinned(ON_FEATURES, loaded)), lambda: clips[0]):
+    config = pinned(ON_FEATURES, loaded)
+    for read in (lambda: gb.load_run_data(str(features.data), config, basis=loaded.basis), lambda: clips[0]):
         with pytest.raises(gb.InputError, match="has changed since this job began"):
             read()
 
