@@ -98,10 +98,7 @@ def recipe_arguments(recipe: "gblend.recipes.Recipe", modalities: Sequence[str],
     """Return the arguments of `preprocess` that a recipe sets. Without ``modalities``, it has its own."""
     from gblend.api.settings.recipe_dataset import dataset_of_recipe  # Only here, for a quick start without a recipe.
 
-    settings = dataset_of_recipe(recipe, modalities, out=absolute(out) if out else "")
-    return {name: getattr(settings.features, name) for name in ("modalities", *STORED_MODALITIES)} | {
-        "limits": settings.limits
-    }
+    return dataset_of_recipe(recipe, modalities, out=absolute(out) if out else "").arguments
 
 
 def decoding_settings(
@@ -116,11 +113,18 @@ def decoding_settings(
         given["modalities"] = [given["modalities"]]
     for name in given.get("modalities", ()):
         require_one_of("modalities", name, STORED_MODALITIES)
-    chosen = (recipe_arguments(recipe, given.get("modalities", ()), out=out) if recipe else {}) | given
-    modalities, limits = chosen.pop("modalities", MODALITIES), chosen.pop("limits", DecodeLimits())
-    features = FeatureSpec(modalities=tuple(name for name in STORED_MODALITIES if name in modalities), **chosen)
-    if recipe:
-        from gblend.api.settings.recipe_dataset import warn_of_small_frames  # As above.
+    if not recipe:
+        return _with_defaults(given)
+    from gblend.api.settings.recipe_dataset import dataset_of_recipe, warn_of_former_dataset, warn_of_small_frames
 
-        warn_of_small_frames(recipe, features)
+    of_recipe = dataset_of_recipe(recipe, given.get("modalities", ()), out=absolute(out))
+    features, limits = _with_defaults(of_recipe.arguments | given)
+    warn_of_former_dataset(of_recipe.left_out, features, out=absolute(out))
+    warn_of_small_frames(recipe, features)
+    return features, limits
+
+
+def _with_defaults(arguments: dict[str, Any]) -> tuple[FeatureSpec, DecodeLimits]:
+    modalities, limits = arguments.pop("modalities", MODALITIES), arguments.pop("limits", DecodeLimits())
+    features = FeatureSpec(modalities=tuple(name for name in STORED_MODALITIES if name in modalities), **arguments)
     return replace(features, flow=resolve_flow_spec(features.flow)) if "flow" in modalities else features, limits

@@ -81,5 +81,5 @@ def stores_alike(former: FeatureSpec, present: FeatureSpec, modalities: tuple[st
     if former.format_version != present.format_version or not {*read} <= {*former.modalities} <= {*present.modalities}:
         return False
     # The frame rate also places the windows of audio.
-    is_sampled_alike = not read or former.describe_clips() == present.describe_clips()
+    is_sampled_alike = not read or present.samples_like(former.describe_clips(), read)
     return is_sampled_alike and all(former.describe(name) == present.describe(name) for name in read)

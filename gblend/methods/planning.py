@@ -8,7 +8,6 @@ from gblend.config.blend_config import ROBUST
 from gblend.config.overrides import callback, check_overrides, overrides
 from gblend.config.roles import Role, names_with
 from gblend.config.settings import change_epochs, changes_of, check_later, config_at, settings_to_repeat
-from gblend.config.versions import LARGE_DATASET_RECIPES
 from gblend.errors import InputError
 from gblend.methods.base import Method, Unimodal, declares_holdout, fits_predictor, unimodal_methods
 from gblend.methods.baselines import Dropout, Ensemble, EnsembleWithNaive, Equal, Naive, PretrainEqual
@@ -23,6 +22,7 @@ from gblend.methods.own_settings import (
     with_own_settings,
 )
 from gblend.recipes import built_in_defaults
+from gblend.recipes.built_in import entry_of
 from gblend.schemas import Task
 
 METHOD_SETTINGS = tuple(
@@ -42,11 +42,11 @@ ONE_TASK: Mapping[str, Task] = {}
 def default_methods(modalities: Sequence[str], config: TrainConfig) -> tuple[str, ...]:
     """Return the methods to compare if the user names none. Each of their models trains for the same epochs.
 
-    `online` would take a third of the time, and on small data has beaten `equal` only by the fused head. So only the
-    recipes for the paper's datasets have it.
+    `online` would take a third of the time, and on small data has beaten `equal` only by the fused head. So it is
+    only there as the method of a recipe.
     """
-    online = [Online()] if config.base_recipe in LARGE_DATASET_RECIPES else []
-    joint = [Naive(), Equal(), Offline(), *online, Ensemble(), EnsembleWithNaive()] if len(modalities) > 1 else []
+    own = [find_method(name)] if (name := entry_of(config.base_recipe).method) else []
+    joint = [Naive(), Equal(), Offline(), *own, Ensemble(), EnsembleWithNaive()] if len(modalities) > 1 else []
     return with_controls([m.name for m in (*unimodal_methods(modalities).values(), *joint)], modalities, config)
 
 
@@ -64,8 +64,8 @@ def default_method(
     """
     if len(modalities) == 1:
         return Unimodal(modalities[0]).name
-    if config.base_recipe in LARGE_DATASET_RECIPES:
-        return Online().name
+    if own := entry_of(config.base_recipe).method:
+        return own
     usual = PretrainEqual() if pretrains and not reads_features(modalities, config) else Equal()
     return (Online() if asks_for_online(config, recipe, [usual.name]) else usual).name
 

@@ -34,6 +34,7 @@ from gblend.pipelines.shards.finished_shards import (
     FinishedShard,
     add_stored_modalities,
     adopt_format,
+    adopt_frame_size,
     choose_rows,
     clips_to_retry,
     find_differences,
@@ -127,6 +128,7 @@ def plan_dataset(manifest: CheckedManifest, config: PreprocessConfig, *, has_med
         features = config.features
     for done in documents.values():
         features = add_stored_modalities(features, done)
+    features = adopt_frame_size(features, documents.values())
     conflicts = {name: lines for name, done in documents.items() if (lines := find_differences(done, features))}
     if conflicts and config.on_change == "refuse":
         hint = "repeat the settings it was made with, write to another directory, or replace it with --on-change redo"
@@ -207,6 +209,11 @@ def plan_dataset(manifest: CheckedManifest, config: PreprocessConfig, *, has_med
         outdated_files=outdated_files,
         removed_clips=removed_clips,
     )
+
+
+def finished_documents(out: str) -> list[ShardDone]:
+    """Return ``done.json`` of the finished shards in a directory, also if their job was killed."""
+    return [*_find_shards(Store(out), ())[1].values()]
 
 
 def _find_shards(store: Store, named: Collection[str]) -> tuple[list[str], dict[str, ShardDone], set[str]]:

@@ -27,6 +27,7 @@ from gblend.schemas.clip_notes import ClipNoteKind
 from gblend.schemas.features import (
     READABLE_FORMATS,
     STORED_MODALITIES,
+    VISUAL,
     FeatureSpec,
     FlowSpec,
     LogmelSpec,
@@ -122,9 +123,15 @@ def adopt_format(features: FeatureSpec, finished: Iterable[ShardDone]) -> Featur
     return features
 
 
+def adopt_frame_size(features: FeatureSpec, finished: Iterable[ShardDone]) -> FeatureSpec:
+    """Return features without frames or flow with the size that their shards name, which is part of fingerprints."""
+    named = next((done.sampling["rgb"] for done in finished if "rgb" in done.sampling), None)
+    return features.with_frame_size(named) if named and VISUAL.isdisjoint(features.modalities) else features
+
+
 def find_differences(done: ShardDone, features: FeatureSpec) -> list[str]:
     """Describe why a finished shard does not fit a job; empty if it can stay, with or without added modalities."""
-    differences = setting_differences(done.sampling, features.describe_clips())
+    differences = setting_differences(features.sampling_as(done.sampling, done.specs), features.describe_clips())
     for modality in features.modalities:
         if modality in done.specs:
             changes = described_differences(done.specs[modality], features.describe(modality))

@@ -98,4 +98,5 @@ def _needs_decoding(shard: FinishedShard, features: FeatureSpec, *, is_outdated:
         return False
     specs = [done.specs[name] for name in added_modalities(done)]
     read = {name for spec in specs if is_computed(spec) for name in modalities_read(spec)}
-    return is_outdated or done.sampling != features.describe_clips() or not read <= {*stored_modalities(done, features)}
+    is_sampled_alike = features.samples_like(done.sampling, done.specs)
+    return is_outdated or not is_sampled_alike or not read <= {*stored_modalities(done, features)}

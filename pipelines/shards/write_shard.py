@@ -7,6 +7,7 @@ bytes. Clips are decoded source by source, in the order of the plan.
 import itertools
 import logging
 from collections.abc import Collection, Iterator
+from dataclasses import replace
 from typing import Any
 
 import pyarrow as pa
@@ -31,7 +32,7 @@ from gblend.pipelines.shards.finished_shards import (
 )
 from gblend.pipelines.shards.shard_writer import ShardWriter, write_modalities, write_new_shard
 from gblend.pipelines.shards.tensors import write_tensors
-from gblend.schemas.features import StoredModality
+from gblend.schemas.features import VISUAL, StoredModality
 from gblend.schemas.layout import CLIPS_FILE, ShardDone
 from gblend.schemas.tables import FRAME_RATE, feature_schema, has_modality
 from gblend.storage.dataset_files import find_done, read_shard_table
@@ -57,7 +58,7 @@ def write_shard(name: str, rows: pa.Table, config: PreprocessConfig) -> Finished
     """
     store = Store(config.out)
     done = find_done(store, name)
-    if done is None or done.manifest != rows_hash(rows) or done.sampling != config.features.describe_clips():
+    if done is None or done.manifest != rows_hash(rows) or not config.features.samples_like(done.sampling, done.specs):
         return _write_all(store, name, rows, config)
     if stored_modalities(done, config.features) != config.features.modalities:
         try:
@@ -119,8 +120,9 @@ def _add_modalities(
     clips = read_shard_table(store, name, CLIPS_FILE)
     has = {modality: has_modality(clips, modality, config.features) for modality in modalities}
     schemas = {modality: feature_schema(modality, config.features) for modality in modalities}
-    has_read_frames = not {"rgb", "flow"}.isdisjoint(done.specs)
-    is_first_reading = not has_read_frames and not {"rgb", "flow"}.isdisjoint(modalities)
+    is_first_reading = VISUAL.isdisjoint(done.specs) and not VISUAL.isdisjoint(modalities)
+    if is_first_reading:  # Until now, the shard has accepted any size of frames.
+        done = replace(done, sampling=config.features.describe_clips())
     with write_modalities(store, name, done, schemas) as shard:
         for index, (row, clip) in enumerate(decode_rows(clips.to_pylist(), modalities, config)):
             problem, batches = "", {}

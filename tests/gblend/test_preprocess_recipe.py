@@ -59,6 +59,11 @@ def features_of(data):
             "pretrained --rgb.max-frames 8",
             PRETRAINED.replace("--rgb.min-frames 16 --rgb.max-frames 32", "--rgb.max-frames 8"),
         ),
+        (
+            "pretrained --modalities waveform",
+            PRETRAINED.replace("rgb waveform --rgb.fixed-size-px 224 224", "waveform"),
+        ),
+        ("ogm-resnet18", "--modalities rgb logmel --rgb.fps 1 --rgb.fixed-size-px 360 360 --logmel.recipe ast-128"),
         ("small-cpu", ""),
         (f"{__name__}:large", "--rgb.short-side-px 200"),
     ],
@@ -81,6 +86,60 @@ def test_a_command_with_frames_is_parsed_without_a_request_to_its_output(monkeyp
     monkeypatch.setattr("gblend.api.settings.recipe_dataset.find_dataset_info", pytest.fail)
     flags = ("--recipe kinetics-r3d50", "--recipe pretrained", "--recipe epic-csn152 --modalities rgb flow")
     assert len(assert_taken([command("/shared", "/shared/data", each) for each in flags], monkeypatch, capsys)) == 3
+
+
+def shard_files(data):
+    return {str(path.relative_to(data)): path.read_bytes() for path in data.glob("*/*/*") if path.is_file()}
+
+
+@pytest.mark.parametrize(
+    ("recipe", "audio"),
+    [
+        ("kinetics-r3d50", "logmel"),
+        ("pretrained", "waveform"),
+        pytest.param("ogm-resnet18", "logmel", marks=pytest.mark.release),
+    ],
+)
+def test_frames_that_are_added_to_audio_equal_those_that_are_stored_with_it(recipe, audio, root, tmp_path):
+    for out, flags in (("added", f"--modalities {audio}"), ("added", "--modalities rgb"), ("at-once", "")):
+        assert main(command(root, tmp_path / out, f"--recipe {recipe} {flags}")) == 0
+    added, at_once = (shard_files(tmp_path / out) for out in ("added", "at-once"))
+    for files in (added, at_once):
+        files |= {name: json.loads(files[name])["sampling"] for name in files if name.endswith("done.json")}
+    assert added == at_once
+    assert features_of(tmp_path / "added") == features_of(tmp_path / "at-once")
+
+
+@pytest.mark.in_process
+def test_a_run_on_audio_outlives_frames_of_another_size(root, tmp_path):
+    data, run = tmp_path / "data", tmp_path / "run"
+    config = gb.recipes.small_cpu().with_settings(SETTINGS | {"epochs": 1, "blend.holdout_share": 0.4})
+    assert main(command(root, data, "--modalities logmel")) == 0
+    gb.fit(data, config, out=run)
+    before = features_of(data), (run / "result.json").read_bytes()
+    assert main(command(root, data, "--modalities logmel --rgb.short-side-px 64")) == 0
+    assert features_of(data) == before[0]
+    assert main(command(root, data, "--modalities rgb --rgb.short-side-px 32")) == 0
+    gb.fit(data, config, out=run)
+    assert (run / "result.json").read_bytes() == before[1]
+    assert main(command(root, data, "--modalities rgb --rgb.short-side-px 48")) == 1, "now the size counts"
+
+
+@pytest.mark.parametrize(
+    ("flags", "of_0_16"),
+    [
+        ("ogm-resnet18", "--modalities rgb logmel --rgb.short-side-px 224"),
+        ("pretrained --modalities waveform", "--modalities waveform --waveform.max-duration-s 10"),
+    ],
+)
+def test_a_killed_job_continues_with_the_former_dataset_of_its_recipe(flags, of_0_16, root, tmp_path, capsys):
+    assert main(command(root, tmp_path, f"{of_0_16} --clips-per-shard 2")) == 0
+    whole = features_of(tmp_path), shard_files(tmp_path)
+    for path in (tmp_path / "dataset.json", max(tmp_path.glob("*/*/done.json"))):
+        path.unlink()
+    assert main(command(root, tmp_path, f"--recipe {flags} --clips-per-shard 2")) == 0
+    assert (features_of(tmp_path), shard_files(tmp_path)) == whole
+    assert "has begun without the recipe's --rgb." in capsys.readouterr().err
 
 
 def test_a_recipe_without_media_is_refused(root, tmp_path, capsys):

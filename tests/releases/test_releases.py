@@ -39,7 +39,7 @@ OLDEST, *BETWEEN, NEWEST = FORMATS
 CHANGED_DEFAULTS = json.loads((ROOT / "tests/changed_defaults.json").read_text())
 
 REMOVED_FLAGS = set()
-REMOVED_NAMES = set()
+REMOVED_NAMES = {"gblend.TrainConfig.basis"}
 """What the newest release documents, and the changelog has an upgrade step for. Each release empties both."""
 
 flags_today = functools.cache(interface.flags)
@@ -107,6 +107,8 @@ def test_documented_names_take_the_same_arguments(newest):
             continue
         broken += [f"{path} needs {name}" for name in now.keys() - before if now[name]["default"] == interface.REQUIRED]
         for name, was in before.items():
+            if f"{path}.{name}" in REMOVED_NAMES:
+                continue
             may_change = name == "format_version" or is_declared(f"{path}.{name}", newest)
             if name not in now or was["position"] not in (None, now[name]["position"]):
                 broken.append(f"{path} has lost or moved {name}")

@@ -46,7 +46,6 @@ from gblend.config.stored_recipe import StoredRecipe
 from gblend.config.train_config import Auto
 from gblend.config.versions import (
     BASE_RECIPE,
-    LARGE_DATASET_RECIPES,
     PRECISE_BN,
     VERSION_KEY,
     changed_defaults,
@@ -67,17 +66,15 @@ from gblend.recipes import (
     ChangedRecipe,
     Recipe,
     built_in_defaults,
-    epic_csn152,
-    features,
     for_dataset,
     has_fixed_weights_for,
     has_own_name,
     load_recipe,
-    pretrained,
     recipe_to_tune,
     small_cpu,
     stored_recipe,
 )
+from gblend.recipes.built_in import entry_of
 from gblend.runs.source_run import APPLIES_TO
 from gblend.schedule import last_estimate, late_changes
 from gblend.schemas import DatasetInfo
@@ -235,8 +232,8 @@ def _chosen_settings(
 
 def _without_unused_weights(traced: TracedConfig) -> TracedConfig:
     """Drop the initial weights of a built-in recipe that no encoder of the run would start from."""
-    config = traced.config
-    if config.base_recipe != epic_csn152().base_recipe or not config.modalities:
+    config, of_recipe = traced.config, built_in_defaults(traced.config)
+    if not (config.modalities and of_recipe.model.weight_files()):
         return traced
     trunks = [name for name in MODALITIES if name in config.modalities and not getattr(config.model.encoders, name)]
     readers = {"model.visual_weights": {"rgb", "flow"}, "model.audio_weights": {"logmel"}}
@@ -288,34 +285,39 @@ def _with_searched_model(traced: TracedConfig, schedule: TrialConfig) -> TracedC
 
 
 def _log_kept_modalities(kept: Sequence[str], info: DatasetInfo, config: TrainConfig) -> None:
-    default = added_modalities(info) if config.base_recipe == features().base_recipe else resolve_modalities(info, ())
+    reads_added = entry_of(config.base_recipe).reads_added_modalities
+    default = added_modalities(info) if reads_added else resolve_modalities(info, ())
     if {*kept} != {*default}:
         logger.warning(f"note: the work in --out keeps the modalities that it began with: {', '.join(kept)}")
 
 
 def _with_dataset(traced: TracedConfig, info: DatasetInfo, data: str, basis: DataBasis | None) -> TracedConfig:
     """Fill in what a recipe leaves to the dataset."""
-    config = traced.config
+    config, entry = traced.config, entry_of(traced.config.base_recipe)
+    of_recipe = entry()
     clips = count_used(with_annotations(data, info, config.annotations_file or info.annotations))
     settings = settings_to_repeat(config, for_dataset(config, clips=clips))
-    if config.base_recipe == features().base_recipe and not config.modalities:
+    if entry.reads_added_modalities and not config.modalities:
         settings["modalities"] = basis.modalities if basis else added_modalities(info)
-    if config.base_recipe == pretrained().base_recipe and not config.init:
-        unread = [name for name in pretrained().modalities if name not in (config.modalities or info.modalities)]
+    if not config.init:
+        read = config.modalities or info.modalities
+        unread = [name for name in of_recipe.model.encoders.pretrained() if name not in read]
         traced = traced.fill({f"model.encoders.{name}": None for name in unread}, Origin.DATASET)
-    if config.base_recipe in LARGE_DATASET_RECIPES and not has_fixed_weights_for(config, info.tasks):
+    if of_recipe.blend.fixed_weights and not has_fixed_weights_for(config, info.tasks):
         traced = traced.fill({"blend.fixed_weights": ()}, Origin.DATASET)
     return traced.set({Origin.DATASET: settings})
 
 
 def _require_inputs(config: TrainConfig, info: DatasetInfo, data: str, basis: DataBasis | None) -> None:
     """Raise `InputError` if a dataset lacks what the recipe of a configuration is made for."""
-    if config.base_recipe == features().base_recipe and not config.modalities:
-        raise InputError(f"the recipe features needs feature vectors, which {data} lacks; add some with `gblend embed`")
+    name, entry = config.base_recipe, entry_of(config.base_recipe)
+    if entry.reads_added_modalities and not config.modalities:
+        raise InputError(f"the recipe {name} needs feature vectors, which {data} lacks; add some with `gblend embed`")
     check_features(config, config.modalities or modalities_of(info, config, basis), info, data)
-    if config.base_recipe == pretrained().base_recipe and not (config.init or config.model.encoders.pretrained()):
+    fine_tuned = entry().model.encoders.pretrained()
+    if fine_tuned and not (config.init or config.model.encoders.pretrained()):
         raise InputError(
-            "the recipe pretrained has no pre-trained encoder left to fine-tune; add rgb or waveform to "
+            f"the recipe {name} has no pre-trained encoder left to fine-tune; add {' or '.join(fine_tuned)} to "
             "--modalities, or choose another recipe"
         )
 

@@ -13,7 +13,8 @@ from gblend.data.embedding_source import read_embedding_sources
 from gblend.errors import InputError
 from gblend.methods import find_method
 from gblend.methods.own_settings import TRAIN_ON
-from gblend.recipes import RECIPES, features
+from gblend.recipes import RECIPES
+from gblend.recipes.built_in import entry_of
 from gblend.results.run_notes import require_useful
 from gblend.runs.finished_runs import FinishedRun, read_run
 from gblend.runs.identity.dataset_location import is_copy_of_dataset
@@ -71,7 +72,7 @@ def with_source_run(
         settings |= {TRAIN_ON: "rest"} if stored["blend"]["train_on"] == "rest" else {}
     elif "waveform" in source.modalities:  # No run reads it by default.
         settings["modalities"] = [name for name in source.modalities if name in info.stored_modalities]
-    usual = added_modalities(info) if traced.config.base_recipe == features().base_recipe else ()
+    usual = added_modalities(info) if entry_of(traced.config.base_recipe).reads_added_modalities else ()
     modalities = resolve_modalities(info, traced.config.modalities or tuple(settings.get("modalities") or usual))
     settings |= {f"model.encoders.{name}": None for name in STORED_MODALITIES if name not in modalities}
     settings[OTHER_ENCODERS] = {name: code for name, code in settings[OTHER_ENCODERS].items() if name in modalities}

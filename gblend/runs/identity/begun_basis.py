@@ -22,7 +22,7 @@ from gblend.data.run_source import open_source, stores_alike
 from gblend.errors import InputError
 from gblend.runs.identity.dataset_location import DatasetLocation, read_location
 from gblend.schemas import DatasetInfo, FeatureSpec
-from gblend.schemas.features import DEFAULT_H264_CRF
+from gblend.schemas.features import DEFAULT_H264_CRF, VISUAL
 from gblend.schemas.run import INPUTS_FILE
 from gblend.storage.dataset_files import read_dataset_info
 from gblend.storage.documents import read_object
@@ -90,6 +90,8 @@ def _former_features(present: FeatureSpec) -> list[FeatureSpec]:
             "logmel": [default.logmel],
             "waveform": [default.waveform],
         }
+        if VISUAL.isdisjoint(modalities):  # The first frames may have brought another size.
+            former["rgb"].append(replace(former["rgb"][0], short_side_px=default.rgb.short_side_px, fixed_size_px=None))
         for specs in product(*([getattr(present, name), *former[name]] for name in added)):
             with suppress(InputError):  # No dataset had this combination.
                 version = replace(present, modalities=modalities, **dict(zip(added, specs, strict=True)))

@@ -118,7 +118,7 @@ def test_removed_clips_set_no_length_and_no_modality(features):
 
 
 def test_the_batch_size_follows_the_clips_in_use(features, monkeypatch):
-    monkeypatch.setattr("gblend.recipes.MIN_STEPS", 14 / 64)  # So 14 clips double the batch size.
+    monkeypatch.setattr("gblend.recipes.small.MIN_STEPS", 14 / 64)  # So 14 clips double the batch size.
     assert resolve_config(gb.recipes.features(), data=features.store().path, out="run").batch_size == 64
     features.remove("clip00")
     assert resolve_config(gb.recipes.features(), data=features.store().path, out="run").batch_size == 32

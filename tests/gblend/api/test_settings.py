@@ -59,7 +59,7 @@ def test_a_schedule_applies_below_the_users_changes(planned, schedule, tone_data
 
 
 def test_the_batch_size_of_features_follows_the_data_unless_it_is_chosen(planned, tone_data, tmp_path, monkeypatch):
-    monkeypatch.setattr("gblend.recipes.MIN_STEPS", 0)
+    monkeypatch.setattr("gblend.recipes.small.MIN_STEPS", 0)
     config = features().with_settings({"modalities": ["rgb", "logmel"]})
     flags = ["train", "features", "--data", tone_data.path, "--out", str(tmp_path), "--modalities", "rgb", "logmel"]
     by_command = planned(lambda: main(flags))
