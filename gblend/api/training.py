@@ -9,6 +9,7 @@ from numbers import Integral
 from typing import Literal, SupportsIndex, overload
 
 from gblend.api.comparison import Comparison, read_stored_table
+from gblend.api.longer_run import offering_longer_run
 from gblend.api.run import Run
 from gblend.api.search_notes import search_notes
 from gblend.api.settings.gpus import with_gpu_resources
@@ -134,6 +135,7 @@ def fit(
     require(isinstance(seed, Integral), "seed", "a whole number", repr(seed))
     data, out, seed = absolute(data), absolute(out), int(seed)
     require(after_epoch is None or callable(after_epoch), "after_epoch", "a function", repr(after_epoch))
+    offer = partial(offering_longer_run, compute=compute or ComputeConfig(), data=data, out=out)
     compute = resolve_compute(compute, data, has_callback=after_epoch is not None)
 
     def choose(config: TrainConfig, schedule: TrialConfig | None, basis: DataBasis | None) -> list[str]:
@@ -149,7 +151,7 @@ def fit(
             config, data=data, out=out, compute=compute, schedule=schedule, init=init, choose_methods=choose
         )
         config, (name,) = resolved.config, resolved.methods
-        with resolved.explain_errors():
+        with resolved.explain_errors(), offer(config):
             plan = make_plan(
                 data,
                 config,
@@ -315,6 +317,7 @@ def train_comparison(
     commands = partial(next_commands, **as_given, compute=compute or ComputeConfig())
     advise = partial(with_next_comparison, out=out, data=data, compute=compute)
     data, out, seeds = absolute(data), absolute(out), tuple(seeds)
+    offer = partial(offering_longer_run, compute=compute or ComputeConfig(), data=data, out=out)
     compute = resolve_compute(compute, data)
     if min(seeds, default=0) < 0:  # Here, because folds change the seeds.
         raise InputError(f"seeds must not be negative, got {min(seeds)}")
@@ -348,7 +351,7 @@ def train_comparison(
         )
         tested = resolved.folds or (config.fold,)
         each_fold = {fold: [seed * len(tested) + at for seed in seeds] for at, fold in enumerate(tested)}
-        with resolved.explain_errors():
+        with resolved.explain_errors(), offer(config):
             plans = join_refusals(
                 partial(plan_fold, *group, seeds=its_seeds)
                 for fold, its_seeds in each_fold.items()

@@ -129,6 +129,9 @@ class OtherRun:
 class OtherRunsError(InputError):
     """Run directories hold runs with other settings. The message names all of them."""
 
+    remedy = ""
+    """Replaces the usual advice."""
+
     def __init__(self, runs: Sequence[OtherRun]) -> None:
         super().__init__(tuple(runs))  # So that other processes can pass the error on.
         self.runs = tuple(runs)
@@ -149,7 +152,8 @@ class OtherRunsError(InputError):
             what, it = f"{what}, and the {len(within)} that it builds on,", "all of it"
         changes = "; ".join(dict.fromkeys(change for run in self.runs for change in run.changes))
         hint = first.hint if len({run.hint for run in self.runs}) == 1 else ""
-        return f"{what} with other settings ({changes}); choose another --out or delete {it}{hint}"
+        remedy = self.remedy or f"choose another --out or delete {it}{hint}"
+        return f"{what} with other settings ({changes}); {remedy}"
 
 
 def join_refusals(calls: Iterable[Callable[[], Value]]) -> list[Value]:
