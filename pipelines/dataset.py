@@ -12,7 +12,7 @@ from collections.abc import Callable
 from contextlib import AbstractContextManager, ExitStack, nullcontext
 from dataclasses import replace
 
-from gblend.errors import InputError
+from gblend.errors import InputError, shorten
 from gblend.pipelines.engines import Engine, open_engine
 from gblend.pipelines.job_estimate import JobEstimate, estimate_job
 from gblend.pipelines.manifest import CheckedManifest, read_manifest
@@ -26,16 +26,16 @@ from gblend.pipelines.shards.dataset_plan import (
 )
 from gblend.pipelines.shards.erase import describe_erasing, erase_log
 from gblend.pipelines.shards.finalize import Tally, TooManyFailuresError, finalize_dataset
-from gblend.pipelines.shards.finished_shards import is_made_of, stored_modalities
 from gblend.pipelines.shards.media_digests import write_digests
 from gblend.pipelines.shards.plan import group_by_source, largest_first
+from gblend.pipelines.shards.plan_restoring import LostFilesError
 from gblend.pipelines.shards.shard_task import ShardError, ShardTask
 from gblend.pipelines.shards.tensors import choose_shard_size
 from gblend.process.durations import Step, periodic_log
 from gblend.process.logs import PROGRESS, redirect_log
 from gblend.process.machine_limits import count_cores, is_on_cluster
 from gblend.process.system import require_unix
-from gblend.schemas.features import FORMAT_VERSION, STORED_MODALITIES, FeatureSpec, FlowSpec, StoredModality
+from gblend.schemas.features import FORMAT_VERSION, STORED_MODALITIES, FeatureSpec, FlowSpec
 from gblend.schemas.tables import pc
 from gblend.storage.files import Store, exists
 from gblend.storage.job_log import save_log
@@ -91,6 +91,8 @@ def _preprocess(
     began_s = time.monotonic()
     dataset_plan = _plan(config)
     dataset_plan.store.clear_unfinished("")
+    for name, contents in dataset_plan.documents.items():
+        dataset_plan.store.write(name, contents)
     tally, only_copies = Tally.of_kept(dataset_plan), dataset_plan.only_copies
     if config.erase_removed:
         erase_log(dataset_plan)
@@ -128,7 +130,8 @@ def _write_final_digests(dataset_plan: DatasetPlan) -> None:
     kept, outdated = media.uncompared, set[str]()
     if dataset_plan.config.on_change == "refuse":
         outdated = set(dataset_plan.outdated_files)
-        if not any(plan.copy is not None for plan in dataset_plan.shards):  # Copies are newer than all files.
+        # Copies, and ledgers that were made again, are newer than all files.
+        if not (dataset_plan.documents or any(plan.copy is not None for plan in dataset_plan.shards)):
             kept = kept | (outdated & media.alike)  # With their former digests, their times go on deciding.
             outdated -= media.equal
     write_digests(dataset_plan.store, media.digests, kept=kept, outdated=outdated)
@@ -166,16 +169,23 @@ def _plan(config: PreprocessConfig) -> DatasetPlan:
     has_media = _has_media(config)
     config = _with_kind_of_files(config, manifest, opens_source=has_media or not config.erase_removed)
     if not (has_media or config.erase_removed):
+        _name_lost_files(manifest, config)
         raise config.media.not_found_error()
     dataset_plan = plan_dataset(manifest, config, has_media=has_media)
     if not (has_media or dataset_plan.only_copies):
         raise config.media.not_found_error()
     work = Counter("copy" if plan.copy is not None else plan.work for plan in dataset_plan.shards)
-    more = f", {work['extend']} to get more modalities" if work["extend"] else ""
+    restored = [
+        f"{plan.finished.name}/{file}" for plan in dataset_plan.shards if plan.finished for file in plan.restores
+    ]
+    extended = work["extend"] - sum(bool(plan.restores) and plan.copy is None for plan in dataset_plan.shards)
+    more = f", {extended} to get more modalities" if extended else ""
     logger.info(
         f"preprocess: {manifest.table.num_rows} clips in {len(dataset_plan.shards)} shards, {work['keep']} already "
         f"finished{more}"
     )
+    if restored := [*dataset_plan.documents, *restored]:
+        logger.info(f"preprocess: missing or damaged files to make again: {len(restored)} ({shorten(restored)})")
     if repairs := [plan for plan in dataset_plan.shards if plan.wrong_color_rows]:
         clips = sum(len(plan.wrong_color_rows) for plan in repairs)
         logger.info(f"preprocess: {clips} clips in {len(repairs)} shards have wrong colors, and are decoded again")
@@ -203,6 +213,16 @@ def _plan(config: PreprocessConfig) -> DatasetPlan:
             f"{FORMAT_VERSION}, write to another directory or make all clips again with --on-change redo"
         )
     return dataset_plan
+
+
+def _name_lost_files(manifest: CheckedManifest, config: PreprocessConfig) -> None:
+    """Raise `LostFilesError` if a job without its media would have to make files again. They are its real problem."""
+    try:
+        plan_dataset(manifest, config, has_media=False)
+    except LostFilesError:
+        raise
+    except InputError:  # The missing root is the first thing to correct.
+        return
 
 
 def _has_media(config: PreprocessConfig) -> bool:
@@ -241,7 +261,6 @@ def _write_missing(
     """Write or complete shards until all are finished or too many clips have failed, and add them to the tally."""
     manifest, media = dataset_plan.manifest, dataset_plan.media
     remove_outdated(dataset_plan)
-    known = set() if dataset_plan.info is None else {shard.name for shard in dataset_plan.info.shards}
     # The largest first, so that the job does not end with all cores waiting for one of them.
     ordered, shared_sources = largest_first(dataset_plan.todo, manifest), {}
     if config.features.modalities and not config.media.is_local:
@@ -254,10 +273,8 @@ def _write_missing(
         ShardTask(
             name=plan.name,
             rows=manifest.table.take(plan.positions[plan.positions >= 0]),
-            in_dataset=plan.name in known and plan.finished is not None,
-            only_grows=plan.copy is None
-            and plan.finished is not None
-            and not is_made_of(plan.finished, manifest, plan.positions),
+            in_dataset=plan.finished is not None and plan.copy is None,
+            restores=plan.restores if plan.copy is None else (),
             wrong_color_rows=plan.wrong_color_rows,
             copy=plan.copy,
             shared_source=shared_sources.get(plan.name, ""),
@@ -292,14 +309,8 @@ def _resolve_features(dataset_plan: DatasetPlan) -> FeatureSpec:
     from gblend.storage.h264 import require_encoder
 
     features = dataset_plan.features
-    finished = [None if plan.decodes_all_modalities else plan.finished for plan in dataset_plan.todo]
-
-    def is_computed(modality: StoredModality) -> bool:
-        return modality in features.modalities and any(
-            shard is None or modality not in stored_modalities(shard.done, features) for shard in finished
-        )
-
+    computed = {name for plan in dataset_plan.todo for name in plan.computed_modalities(features)}
     has_repairs = any(plan.wrong_color_rows for plan in dataset_plan.todo)
-    if features.rgb.codec == "h264" and (is_computed("rgb") or has_repairs):
+    if features.rgb.codec == "h264" and ("rgb" in computed or has_repairs):
         require_encoder()
-    return replace(features, flow=resolve_flow_spec(features.flow)) if is_computed("flow") else features
+    return replace(features, flow=resolve_flow_spec(features.flow)) if "flow" in computed else features

@@ -23,7 +23,7 @@ from gblend.pipelines.decoding.subprocess_client import shared_decoder
 from gblend.pipelines.engines import uses_ray
 from gblend.pipelines.settings import PreprocessConfig
 from gblend.pipelines.shards.dataset_plan import DatasetPlan
-from gblend.pipelines.shards.finished_shards import audio_file, rows_hash, stored_modalities
+from gblend.pipelines.shards.finished_shards import audio_file, rows_hash
 from gblend.pipelines.shards.plan import TYPICAL_CLIP_MS, clip_lengths_ms, group_by_source
 from gblend.pipelines.shards.write_shard import write_shard
 from gblend.process.durations import duration_text
@@ -187,9 +187,7 @@ def _try_clip(row: pa.Table, config: PreprocessConfig, *, clips_of_source: int) 
 
 def _features_to_try(dataset_plan: DatasetPlan, features: FeatureSpec) -> FeatureSpec:
     """Return the features without modalities that all shards have already."""
-    finished = [None if plan.decodes_all_modalities else plan.finished for plan in dataset_plan.todo]
-    stored = [() if shard is None else stored_modalities(shard.done, features) for shard in finished]
-    complete = {m for m in features.modalities if all(m in present for present in stored)}
+    complete = {*features.modalities}.difference(*(plan.computed_modalities(features) for plan in dataset_plan.todo))
     if any(plan.wrong_color_rows for plan in dataset_plan.todo):
         complete.discard("rgb")
     return replace(features, modalities=tuple(m for m in features.modalities if m not in complete))

@@ -157,7 +157,7 @@ def _to_row(source: str, tasks: Iterable[ShardTask], *, with_digests: bool) -> R
             "name": task.name,
             "rows": to_bytes(task.rows),
             "in_dataset": task.in_dataset,
-            "only_grows": task.only_grows,
+            "restores": list(task.restores),
             "wrong_color_rows": list(task.wrong_color_rows),
             "copy": json.dumps(task.copy and asdict(task.copy)),
             "digests": json.dumps(_own_digests(task) if with_digests else {}),
@@ -209,7 +209,7 @@ def _require_media_still_there(task: ShardTask, config: PreprocessConfig, attemp
     try:
         require_same_media(attempts, {config.media: task.digests})
     except GblendError:
-        if not task.in_dataset:  # Otherwise it has readers.
+        if not task.in_dataset:  # Otherwise it was finished before.
             Store(config.out).remove(f"{task.name}/{DONE_FILE}")
         raise
 

@@ -42,6 +42,11 @@ def feature_file(modality: str) -> str:
     return f"{modality}.arrow"
 
 
+def feature_name(file: str) -> str:
+    """Return the modality that has this `feature_file`."""
+    return file.removesuffix(".arrow")
+
+
 def shard_name(split: str, index: int) -> str:
     """Return the directory of a shard, relative to the dataset.
 

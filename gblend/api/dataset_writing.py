@@ -4,7 +4,7 @@ import logging
 import shlex
 import tempfile
 from collections.abc import Iterator
-from contextlib import contextmanager, suppress
+from contextlib import contextmanager
 from dataclasses import asdict
 from functools import partial
 from typing import Any
@@ -106,9 +106,7 @@ def _transcripts(data: str) -> dict[str, SpeechSource]:
     info = find_dataset_info(data)
     if info is None or "waveform" not in info.features.modalities:
         return {}
-    with suppress(InputError):  # The job makes a shard with a damaged done.json again.
-        return read_transcripts(data, info)
-    return {}
+    return read_transcripts(data, info)
 
 
 def _form_text(shape: tuple[int, ...]) -> str:

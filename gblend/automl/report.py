@@ -81,7 +81,7 @@ def write_review(
 
         def read(clip_id: str) -> StoredClip:
             index, at = rows[clip_id]
-            return reader.read(index.shards[at], int(index.rows[at]))
+            return reader.read_intact(index.shards[at], int(index.rows[at]))
 
         previews = Previews(read, info.features)
     show, table = clip_shower(clips, previews, videos=videos, page=f"{root}/{REPORT_FILE}"), f"{out}/{HELD_OUT_FILE}"

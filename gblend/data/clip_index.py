@@ -31,7 +31,7 @@ from gblend.schemas.heads import tasks_by_key
 from gblend.schemas.layout import CLIPS_FILE, DATASET_FILE
 from gblend.schemas.tables import PRESENCE_COLUMNS, arrow_fields, has_modality, pc
 from gblend.schemas.tensor import TensorForm
-from gblend.storage.dataset_files import HINT, read_dataset_index
+from gblend.storage.dataset_files import HINT, damaged_file_error, read_dataset_index
 from gblend.storage.shard_files import ShardFiles
 
 TEXT_FIELDS = ("clip_ids", "groups", "shards", "uris")
@@ -257,7 +257,13 @@ def _has_tensor(files: ShardFiles, info: DatasetInfo, shard: ShardEntry, modalit
     require_file(opened.schema, modality, info, path)
     require_clips(opened.num_record_batches, shard.clips, path)
     # Read only the flags. The values stay on the disk or in the store.
-    return files.open(shard.name, file, fields=[opened.schema.get_field_index(flag)]).read_all()[flag].to_numpy()
+    flags = files.open(shard.name, file, fields=[opened.schema.get_field_index(flag)])
+    try:
+        return flags.read_all()[flag].to_numpy()
+    except (pa.ArrowInvalid, OSError) as error:
+        if not files.is_local:
+            raise
+        raise damaged_file_error(path, f"is damaged ({error})") from None
 
 
 def require_clips(clips: int, expected: int, path: str) -> None:

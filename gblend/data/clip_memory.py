@@ -26,7 +26,7 @@ from gblend.data.clip_index import ClipIndex, clip_numbers, require_file
 from gblend.data.crops import resize, scaled_size
 from gblend.data.image_reader import ImageReader, SharedPackets
 from gblend.data.inputs import custom_inputs, stretch
-from gblend.data.stored_clip import Encoded, StoredClip
+from gblend.data.stored_clip import Encoded, StoredClip, StoredImages
 from gblend.schemas import DatasetInfo, FeatureSpec, TensorSpec, feature_file
 from gblend.schemas.layout import DATASET_FILE
 from gblend.schemas.tables import pc
@@ -102,9 +102,10 @@ class _DecodedImages(Sequence[Encoded]):
 
     def __getitem__(self, at: int) -> Encoded:  # pyright: ignore[reportIncompatibleMethodOverride]
         if at not in self._decoded:
-            image = self._images[at]
             # Of videos, only the images that windows read are computed. Others are empty.
-            self._decoded[at] = self._row(at, lambda: self._decode(at).data.cast("B")) if len(image) else image
+            images = self._images
+            is_empty = images.is_empty(at) if isinstance(images, StoredImages) else not len(images[at])
+            self._decoded[at] = b"" if is_empty else self._row(at, lambda: self._decode(at).data.cast("B"))
         return self._decoded[at]
 
 

@@ -21,7 +21,7 @@ from gblend.schemas.features import fingerprint_of
 from gblend.schemas.layout import ShardDone, feature_file
 from gblend.schemas.shard_specs import SPEECH_KEY, TEXT_DIGESTS_KEY, TEXTS_KEY, skipped_rows
 from gblend.schemas.tables import pc
-from gblend.storage.dataset_files import read_done
+from gblend.storage.dataset_files import read_done, read_shard_table
 from gblend.storage.files import Store
 from gblend.storage.rows_in_use import rows_in_use, used_rows
 
@@ -33,6 +33,9 @@ TEXT_FIELDS = (pa.field("start_s", pa.float64()), pa.field("end_s", pa.float64()
 
 SENTENCE = r"\w\W*\s\W*\w|[\p{Han}\p{Hiragana}\p{Katakana}\p{Thai}]{2}"
 """Matches text of several words. Some languages have no spaces."""
+
+SAMPLED_SHARDS = 4
+"""Number of shards that are asked for the recognizers, so that a copy without any ``done.json`` opens quickly."""
 
 EXAMPLES = 3
 """Number of texts that a summary shows."""
@@ -92,7 +95,7 @@ class ClipTexts:
         if shard not in rows_in_use(self._data, self._info):
             return [None] * self._clips[shard]
         self.require(shard)
-        phrases = pa.ipc.open_file(self._store.read(f"{shard}/{feature_file(self._column)}")).read_all()["text"]
+        phrases = read_shard_table(self._store, shard, feature_file(self._column))["text"]
         return [None if transcript is None else " ".join(transcript) for transcript in phrases.to_pylist()]
 
 
@@ -102,8 +105,8 @@ def speech_sources(done: ShardDone) -> dict[str, SpeechSource]:
 
 
 def read_transcripts(data: str, info: DatasetInfo) -> dict[str, SpeechSource]:
-    """Return the `speech_sources` of the first shard. A copy for readers may lack its ``done.json``."""
-    done = read_done(Store(data), info.shards[0].name)
+    """Return the `speech_sources` of the first shard that has its ``done.json``, which a copy for readers may lack."""
+    done = next(filter(None, (read_done(Store(data), shard.name) for shard in info.shards[:SAMPLED_SHARDS])), None)
     return {} if done is None else speech_sources(done)
 
 

@@ -178,10 +178,12 @@ def leaked_labels(data: str, *, seed: int = 0) -> list[str]:
     if not info.columns or not info.splits:
         return []
     names = tuple(info.columns)
-    clips = open_split(data, info, info.splits[0], names, missing="keep", unlabelled="keep").clips
+    clips = open_split(data, info, info.splits[0], (), missing="keep", unlabelled="keep").clips
     clips = clips.take(np.sort(np.random.default_rng(seed).permutation(len(clips))[:SAMPLE]))
     reader = ClipReader(data, info, names)
-    stored = [reader.read(shard, row).columns for shard, row in zip(clips.shards, clips.rows.tolist(), strict=True)]
+    stored = [
+        reader.read_intact(shard, row).columns for shard, row in zip(clips.shards, clips.rows.tolist(), strict=True)
+    ]
     sentences = []
     for name in names:
         for key, task in tasks_by_key(info.tasks).items():

@@ -7,9 +7,9 @@ from typing import TYPE_CHECKING, Literal, TypeVar
 import cv2
 import numpy as np
 
-from gblend.data.stored_clip import Encoded, StoredClip
-from gblend.errors import InputError
+from gblend.data.stored_clip import Encoded, StoredClip, StoredImages
 from gblend.schemas import FeatureSpec
+from gblend.storage.dataset_files import DamagedFileError, damaged_file_error
 from gblend.storage.planes import Planes
 
 if TYPE_CHECKING:
@@ -56,7 +56,7 @@ class ImageReader:
             from gblend.storage.h264 import H264Decoder  # Loaders of other datasets need not load FFmpeg.
 
             self._h264 = H264Decoder(self._images)
-        return _require_decoded(self._h264.planes(at))
+        return _require_decoded(self._h264.planes(at), self._images)
 
     def pixels(self, frame: np.ndarray | Planes, rows: slice = WHOLE, columns: slice = WHOLE) -> np.ndarray:
         """Return a part of a decoded frame as red, green, blue. Of H.264, only this part is converted."""
@@ -73,7 +73,7 @@ class ImageReader:
 
     def _image(self, at: int, codec: Literal["jpeg", "raw"], mode: int) -> np.ndarray:
         data = np.frombuffer(self._images[at], dtype=np.uint8)
-        return data if codec == "raw" else _require_decoded(cv2.imdecode(data, mode))
+        return data if codec == "raw" else _require_decoded(cv2.imdecode(data, mode), self._images)
 
 
 class SharedPackets(Sequence[Encoded]):
@@ -90,9 +90,9 @@ class SharedPackets(Sequence[Encoded]):
         return self._packets[at]
 
 
-def _require_decoded(image: Image | None) -> Image:
-    if image is None:
-        raise InputError(
-            "a stored image cannot be decoded: the shard is damaged; delete it and rerun `gblend preprocess`"
-        )
-    return image
+def _require_decoded(image: Image | None, images: Sequence[Encoded]) -> Image:
+    if image is not None:
+        return image
+    if isinstance(images, StoredImages) and images.path:
+        raise damaged_file_error(images.path, "is damaged: a stored image cannot be decoded")
+    raise DamagedFileError("a stored image cannot be decoded: its file is damaged")

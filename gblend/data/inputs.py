@@ -19,7 +19,7 @@ from gblend.data.choose_window import Window, apply_masks, cut_audio, window_mel
 from gblend.data.crops import crops_shape, cut_images, short_side_px
 from gblend.data.stored_clip import StoredClip
 from gblend.data.transforms import transform_window
-from gblend.data.windows import mel_window
+from gblend.data.windows import mel_frames_read, mel_window
 from gblend.errors import InputError
 from gblend.schemas import FeatureSpec, TensorSpec
 from gblend.storage.channel_statistics import RGB_MEAN, RGB_STD
@@ -252,6 +252,9 @@ def _cut_logmel(clip: StoredClip, window: Window, config: InputConfig, spec: Fea
     if clip.logmel is None:
         return np.zeros((config.mel_frames, spec.logmel.mels), dtype=np.float32)
     positions = window_mel_samples(window, config, spec, stored=len(clip.logmel))
+    if clip.logmel_blocks is not None:
+        read = clip.logmel[mel_frames_read(positions)]
+        clip.logmel_blocks.check(read.ctypes.data, read.nbytes)
     logmel = mel_window(clip.logmel, positions.ravel(), silence=spec.logmel.silence)
     if positions.shape[1] > 1:
         logmel = logmel.reshape(*positions.shape, -1).mean(axis=1)

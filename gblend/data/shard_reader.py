@@ -7,16 +7,19 @@ unpickled.
 import threading
 from collections import OrderedDict
 from collections.abc import Callable, Mapping
+from dataclasses import replace
 from typing import Any
 
 import numpy as np
 import pyarrow as pa
 
 from gblend.data.clip_index import require_clips, require_file
-from gblend.data.stored_clip import AUDIO_SPAN, StoredClip, decode_clip_rows
+from gblend.data.stored_clip import AUDIO_SPAN, StoredClip, decode_clip_rows, values_in_row
 from gblend.schemas import DatasetInfo, feature_file
+from gblend.storage.dataset_files import DamagedFileError, damaged_file_error
+from gblend.storage.mapped_file import ClipBlocks, MappedFile
 from gblend.storage.range_file import RangeFile
-from gblend.storage.shard_files import ShardFiles
+from gblend.storage.shard_files import ClipFile, ShardFiles
 
 OPEN_FILES = 256
 """Largest number of files that a process keeps mapped. Each takes page tables, and a copy also a file descriptor."""
@@ -26,8 +29,6 @@ INDEX_BYTES = 64 * 2**20
 
 READ_IN_PARTS = ("rgb", "flow", "logmel")
 """Modalities of which a part can be read. A FLAC file and a custom tensor are read whole."""
-
-ClipFile = pa.RecordBatchFileReader | RangeFile
 
 
 class ClipReader:
@@ -41,6 +42,8 @@ class ClipReader:
         self.info = info
         self._clips = {shard.name: shard.clips for shard in info.shards}
         self._open = _OpenFiles(self.files)
+        self.damaged: dict[tuple[str, str], str] = {}
+        """The error of each file that `read_intact_rows` has left out, by shard and modality."""
 
     @property
     def by_ranges(self) -> bool:
@@ -50,11 +53,64 @@ class ClipReader:
     def read(self, shard: str, row: int, modalities: tuple[str, ...] | None = None) -> StoredClip:
         """Read the given modalities of one clip; None reads all modalities of this reader."""
         selected = self.modalities if modalities is None else modalities
-        return decode_clip_rows(self.read_rows(shard, row, selected), self.info.columns)
+        return self.clip_of(shard, self.read_rows(shard, row, selected))
+
+    def read_for_windows(self, shard: str, row: int, modalities: tuple[str, ...]) -> StoredClip:
+        """Read a clip whose images and log-mel are checked only where `gblend.data.inputs.cut_window` reads them."""
+        rows, blocks = dict[str, pa.RecordBatch](), dict[str, ClipBlocks]()
+        for name in modalities:
+            file = self.file(shard, name)
+            if name in READ_IN_PARTS and isinstance(file, MappedFile):
+                rows[name], blocks[name] = file.get_unchecked_values(row)
+            else:
+                rows[name] = self._read_row(file, shard, row, name)
+        clip = self.clip_of(shard, rows, blocks)
+        return replace(clip, logmel_blocks=blocks["logmel"]) if "logmel" in blocks else clip
+
+    def read_intact(self, shard: str, row: int) -> StoredClip:
+        """Read a clip to show or to measure it, without the modalities whose files are missing or damaged."""
+        return self.clip_of(shard, self.read_intact_rows(shard, row))
 
     def read_rows(self, shard: str, row: int, modalities: tuple[str, ...]) -> dict[str, pa.RecordBatch]:
         """Return the row of one clip in the file of every given modality."""
-        return {name: self.file(shard, name).get_batch(row) for name in modalities}
+        return {name: self._read_row(self.file(shard, name), shard, row, name) for name in modalities}
+
+    def read_intact_rows(self, shard: str, row: int) -> dict[str, pa.RecordBatch]:
+        """Return the rows of one clip that can be read, and enter the other files into `damaged`."""
+        rows = {}
+        for name in (name for name in self.modalities if (shard, name) not in self.damaged):
+            try:
+                rows |= self.read_rows(shard, row, (name,))
+            except DamagedFileError as error:
+                self.damaged[shard, name] = str(error)
+        return rows
+
+    def require_intact_tensors(self, shard: str) -> None:
+        """Check a shard's local files of the custom modalities, for a job that reads all its clips one by one."""
+        for name in self.modalities:
+            if name in self.info.columns:
+                self.files.require_intact(shard, feature_file(name))
+
+    def clip_of(
+        self, shard: str, rows: Mapping[str, pa.RecordBatch], blocks: Mapping[str, ClipBlocks] | None = None
+    ) -> StoredClip:
+        """Return the clip in some rows of a shard."""
+
+        def values_of(name: str, stored: pa.RecordBatch) -> Any:
+            path = self.files.path(shard, feature_file(name))
+            return values_in_row(name, stored, path=path, blocks=blocks.get(name) if blocks else None)
+
+        return decode_clip_rows(rows, self.info.columns, values_of)
+
+    def _read_row(self, file: ClipFile, shard: str, row: int, modality: str) -> pa.RecordBatch:
+        if not self.files.is_local or isinstance(file, MappedFile):
+            return file.get_batch(row)
+        try:  # Without an index, only Arrow can notice damage.
+            batch = file.get_batch(row)
+            batch.validate()
+        except (pa.ArrowInvalid, OSError) as error:
+            raise damaged_file_error(self.files.path(shard, feature_file(modality)), f"is damaged ({error})") from None
+        return batch
 
     def read_part(
         self, shard: str, row: int, modalities: tuple[str, ...], choose: Callable[[StoredClip], Mapping[str, range]]
@@ -88,7 +144,7 @@ class ClipReader:
         None if it has none, as a clip that had left the manifest before the modality was added.
         """
         file = self.file(shard, modality)
-        stored = file.entry(row) if isinstance(file, RangeFile) else file.get_batch(row)
+        stored = file.get_batch(row) if isinstance(file, pa.RecordBatchFileReader) else file.entry(row)
         start_s, end_s = (stored[name][0].as_py() for name in AUDIO_SPAN)
         return None if start_s is None else (start_s, end_s)
 

@@ -9,6 +9,7 @@ import pyarrow as pa
 
 from gblend.schemas import TensorSpec
 from gblend.schemas.features import STORED_MODALITIES
+from gblend.storage.mapped_file import ClipBlocks
 
 Encoded = bytes | memoryview | pa.Buffer
 """One stored image. A buffer points into the memory-mapped file."""
@@ -36,6 +37,8 @@ class StoredClip:
     """Size of a frame in pixels; 0 without video."""
     columns: dict[str, np.ndarray] = field(default_factory=dict)
     """Custom tensors of the clip, float32, by modality."""
+    logmel_blocks: ClipBlocks | None = None
+    """If ``logmel`` is not checked yet: its blocks, by which a window checks the frames that it reads."""
 
     def has(self, modality: str) -> bool:
         """Return whether the clip has a modality."""
@@ -45,32 +48,45 @@ class StoredClip:
 class StoredImages(Sequence[Encoded]):
     """The encoded images of a clip. Each is looked up when it is needed, because a window uses few of them."""
 
-    def __init__(self, values: pa.LargeBinaryArray) -> None:
-        self._values = values
+    def __init__(self, values: pa.LargeBinaryArray, *, path: str = "", blocks: ClipBlocks | None = None) -> None:
+        """With ``blocks``, each image is checked then, too."""
+        _, offsets, data = values.buffers()
+        self._offsets = np.frombuffer(offsets or b"", np.int64)[values.offset : values.offset + len(values) + 1]
+        self._data, self._blocks = data or pa.py_buffer(b""), blocks
+        self.path = path
+        """Their file, for errors; empty if they have none."""
 
     def __len__(self) -> int:
-        return len(self._values)
+        return max(0, len(self._offsets) - 1)
 
     def __getitem__(self, at: int) -> pa.Buffer:  # pyright: ignore[reportIncompatibleMethodOverride]
-        return self._values[at].as_buffer()
+        at = range(len(self))[at]
+        image = self._data[self._offsets.item(at) : self._offsets.item(at + 1)]
+        if self._blocks is not None:
+            self._blocks.check(image.address, image.size)
+        return image
+
+    def is_empty(self, at: int) -> bool:
+        """Whether an image has no bytes, without reading them."""
+        return self._offsets.item(at) == self._offsets.item(at + 1)
 
 
 AUDIO_SPAN = ("audio_start_s", "audio_end_s")
 """Columns of `StoredClip` that both files with audio have."""
 
 
-def _values_in_row(modality: str, row: pa.RecordBatch) -> Any:
-    """Return the images of a clip, or the numbers of its log-mel."""
+def values_in_row(modality: str, row: pa.RecordBatch, *, path: str = "", blocks: ClipBlocks | None = None) -> Any:
+    """Return the `StoredImages` of a clip, or the numbers of its log-mel."""
     values = row.column(row.num_columns - 1)[0].values
     if modality == "logmel":
         return values.to_numpy(zero_copy_only=True)
-    return () if values is None else StoredImages(values)
+    return () if values is None else StoredImages(values, path=path, blocks=blocks)
 
 
 def decode_clip_rows(
     rows: Mapping[str, pa.RecordBatch],
     columns: Mapping[str, TensorSpec],
-    values_of: Callable[[str, pa.RecordBatch], Any] = _values_in_row,
+    values_of: Callable[[str, pa.RecordBatch], Any] = values_in_row,
 ) -> StoredClip:
     """Return a clip from its row in the file of every modality. ``columns`` holds the specs of custom modalities.
 

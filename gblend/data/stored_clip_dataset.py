@@ -113,7 +113,7 @@ class StoredClipDataset(Dataset):
         self._spec = spec
         self._raw_spec = spec.as_raw()
         self.columns = columns
-        self._memory = memory
+        self.memory = memory
         self._inputs: dict[str, np.ndarray | None] = {}
         self._layout: dict[str, tuple[tuple[int, ...], np.dtype]] = {}
         self._last: tuple[tuple[int, tuple[str, ...]], StoredClip, StoredClip] | None = None
@@ -122,7 +122,7 @@ class StoredClipDataset(Dataset):
 
     def _set_clips(self, index: ClipIndex, tasks: Mapping[str, Task]) -> None:
         self.index, self.tasks = index, tasks
-        self._numbers = None if self._memory is None else self._memory.numbers(index)
+        self._numbers = None if self.memory is None else self.memory.numbers(index)
         self._labels = {
             key: label_values(index.labels[key], task) for key, task in tasks.items() if task.kind == "single"
         }
@@ -243,9 +243,15 @@ class StoredClipDataset(Dataset):
         for name in self.modalities:
             if name not in self._inputs:
                 is_fixed = name in self.columns and name not in self._config.transforms.other
-                memory = self._memory if is_fixed else None
+                memory = self.memory if is_fixed else None
                 self._inputs[name] = None if memory is None else memory.inputs(name, self.columns[name])
         return {name: inputs for name in self.modalities if (inputs := self._inputs[name]) is not None}
+
+    def require_intact_tensors(self) -> None:
+        """Check the local files of the custom modalities, which have no index by which a window could be checked."""
+        if self.columns:
+            for shard in self.index.shards.counts():
+                self.reader.require_intact_tensors(shard)
 
     def memory_bytes(self) -> int:
         """Estimate the memory that all clips of the dataset take, from the first clip that has each modality."""
@@ -256,7 +262,7 @@ class StoredClipDataset(Dataset):
             elif self.index.present[name].any():
                 clip = self.read(int(self.index.present[name].argmax()), (name,))
                 clip_bytes += decoded_bytes(clip, name, self._config)
-        return 0 if self._memory is None else clip_bytes * self._memory.clips
+        return 0 if self.memory is None else clip_bytes * self.memory.clips
 
     def batch_layout(self, windows: int, modalities: tuple[str, ...] | None = None) -> Layout:
         """Return shape and dtype of each array of a batch, by default for all modalities.
@@ -338,7 +344,8 @@ class StoredClipDataset(Dataset):
         """Cut a window from some modalities of a clip. ``part`` is what `_read_part` has read for it."""
         number = window_index[0] // self.views.count
         if self._last is None or self._last[0] != (number, modalities) or (part and part is not self._last[1]):
-            clip = part or self.read(number, modalities)
+            shard, row = self.index.shards[number], int(self.index.rows[number])
+            clip = part or self.reader.read_for_windows(shard, row, self._files_of(modalities))
             self._last = (number, modalities), clip, self._decode_once(clip, number, modalities)
         _, clip, decoded = self._last
         window = self._window(clip, window_index)
@@ -357,9 +364,9 @@ class StoredClipDataset(Dataset):
         """Return a clip that caches its decoded images for other windows; the clip itself if no cache applies."""
         if self.views.count > 1:  # They are cut at once, so that other processes have no use for the images.
             return decode_for_views(clip, modalities, self._config, self._spec, views=self.views.count)
-        if self._memory is None or self._numbers is None or not self._memory.may_keep(self._config, modalities):
+        if self.memory is None or self._numbers is None or not self.memory.may_keep(self._config, modalities):
             return clip
-        share = partial(self._memory.share, int(self._numbers[number]), self._config)
+        share = partial(self.memory.share, int(self._numbers[number]), self._config)
         return decode_once(clip, modalities, self._config, self._spec, share)
 
     def labels(self, number: int) -> dict[str, Any]:

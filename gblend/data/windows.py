@@ -87,6 +87,15 @@ def spread_positions(positions: Float[np.ndarray, " frames"], *, hops: float) ->
     return positions[:, None] + np.arange(samples) * (hops / samples)
 
 
+def mel_frames_read(positions: Float[np.ndarray, "..."]) -> slice:
+    """Return the frames that `mel_window` reads. A position is interpolated between its frame and the next.
+
+    >>> mel_frames_read(np.array([3.5, 7.25]))
+    slice(3, 9, None)
+    """
+    return slice(max(0, int(positions.min())), int(positions.max()) + 2)
+
+
 def mel_window(
     logmel: Float[np.ndarray, "time mel"], positions: Float[np.ndarray, " frames"], *, silence: float
 ) -> Float[np.ndarray, "frames mel"]:

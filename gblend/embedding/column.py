@@ -5,7 +5,7 @@ without the values. The user's file is read and checked before the first shard c
 """
 
 import logging
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Collection, Iterator
 from dataclasses import dataclass, replace
 from typing import Literal
 
@@ -14,16 +14,16 @@ import pyarrow as pa
 
 from gblend.data.embedding_source import read_embedding_sources
 from gblend.embedding.column_values import OtherValuesError, Tensors, read_tensors
-from gblend.embedding.finished_dataset import FinishedDataset
+from gblend.embedding.finished_dataset import FinishedDataset, has_intact_file
 from gblend.errors import InputError
 from gblend.pipelines.shards.shard_writer import write_modalities
-from gblend.pipelines.shards.tensors import columns_of, kept_columns, tensor_table
+from gblend.pipelines.shards.tensors import tensor_table
 from gblend.pipelines.tensor_files import PART_BYTES, TensorColumn
 from gblend.process.logs import PROGRESS
 from gblend.schemas.layout import CLIPS_FILE, ShardDone, feature_file
 from gblend.schemas.tables import pc
 from gblend.schemas.tensor import TensorSpec, read_tensor_spec, require_custom_name, tensor_schema
-from gblend.storage.dataset_files import read_ledger, read_shard_table
+from gblend.storage.dataset_files import damaged_file_error, read_ledger, read_shard_table
 from gblend.storage.files import Store
 from gblend.storage.scratch import process_scratch
 from gblend.storage.urls import check_url
@@ -31,7 +31,7 @@ from gblend.storage.urls import check_url
 logger = logging.getLogger(PROGRESS)
 
 
-__all__ = ["ColumnConfig", "ColumnSummary", "add_column", "columns_of", "kept_columns"]
+__all__ = ["ColumnConfig", "ColumnSummary", "add_column"]
 
 
 @dataclass(frozen=True, kw_only=True, slots=True)
@@ -101,6 +101,8 @@ def add_column(config: ColumnConfig, *, say: Callable[[str], object] | None = No
     names = [c if here or c not in used else f"{c} (former)" for c, here in zip(clip_ids, is_used, strict=True)]
     old = info.columns.get(name)
     extends = config.on_change == "refuse" and (old is not None or name in info.partial_columns)
+    named = [shard for shard in done if feature_file(name) in done[shard].sizes]
+    lost = {shard for shard in named if not has_intact_file(config.data, shard, done[shard], name)}
     try:
         tensors = read_tensors(
             config.values,
@@ -109,7 +111,7 @@ def add_column(config: ColumnConfig, *, say: Callable[[str], object] | None = No
             training=np.concatenate([_is_training(dataset, shard) for shard in shard_clips]),
             failed=_failed_clips(config.data),
             directory=process_scratch(),
-            before=_stored_tensors(store, name, shard_clips) if extends else (),
+            before=_stored_tensors(store, name, shard_clips, lost=lost) if extends else (),
         )
     except OtherValuesError as error:
         example = f"clip {error.clip_id!r}"
@@ -124,7 +126,13 @@ def add_column(config: ColumnConfig, *, say: Callable[[str], object] | None = No
     ends = np.cumsum([len(clips) for clips in shard_clips.values()]).tolist()
     rows_of = {shard: slice(end - len(shard_clips[shard]), end) for shard, end in zip(shard_clips, ends, strict=True)}
     counts = {shard: int(tensors.has[rows].sum()) for shard, rows in rows_of.items()}
-    kept = {shard for shard in rows_of if _has_column(done[shard], name, tensors.spec, clips=counts[shard])}
+    kept = {shard for shard in rows_of if _has_column(done[shard], name, tensors.spec, clips=counts[shard])} - lost
+    for shard in sorted(lost) if extends else ():
+        # The intact part of the file may have tensors that the user's file leaves out.
+        lacks_some = (np.array(is_used[rows_of[shard]], dtype=bool) & ~tensors.has[rows_of[shard]]).any()
+        if lacks_some and counts[shard] < done[shard].present[name] and store.size(f"{shard}/{feature_file(name)}"):
+            problem = f"is damaged, and has the tensors of clips that {config.values} lacks"
+            raise damaged_file_error(f"{config.data.rstrip('/')}/{shard}/{feature_file(name)}", problem)
     partial = tuple(column for column in info.partial_columns if column != name)
     if old is not None and len(kept) < len(done):
         dataset.hide(name, partial_columns=(*partial, name) if extends else partial)
@@ -151,15 +159,17 @@ def _is_training(dataset: FinishedDataset, shard: str) -> np.ndarray:
     return mask
 
 
-def _stored_tensors(store: Store, name: str, shard_clips: dict[str, list[str]]) -> Iterator[tuple[int, np.ndarray]]:
+def _stored_tensors(
+    store: Store, name: str, shard_clips: dict[str, list[str]], *, lost: Collection[str]
+) -> Iterator[tuple[int, np.ndarray]]:
     """Yield the tensors that the shards have already, with the positions of their clips.
 
     Files that ``done.json`` does not name count too: a job that was stopped had begun to replace them. They hold the
-    same tensors, or more.
+    same tensors, or more. The files of ``lost`` shards are missing or damaged.
     """
     start = 0
     for shard, clip_ids in shard_clips.items():
-        data = store.read(f"{shard}/{feature_file(name)}")
+        data = None if shard in lost else store.read(f"{shard}/{feature_file(name)}")
         if data is not None:
             file = pa.ipc.open_file(data)
             shape = read_tensor_spec(file.schema, what=store.path(f"{shard}/{feature_file(name)}")).shape

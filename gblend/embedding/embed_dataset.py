@@ -245,7 +245,9 @@ def embed_dataset(config: EmbedConfig, *, step: Step, embed_shards: EmbedShards 
     spec = specs_of(summarize_used(config.data, done, dataset.used, [name]), dataset.info.columns).get(name)
     if spec is None:
         raise InputError(f"{config.encoder} returns no features for any clip of {config.data}")
-    present = dataset.publish(name, spec, columns_in_use=True)
+    # Another embedding with a damaged file may still count removed clips.
+    has_others = any(other != name and not each.sha256 for other, each in dataset.info.columns.items())
+    present = dataset.publish(name, spec, columns_in_use=dataset.info.columns_in_use or not has_others)
     return EmbedSummary(
         channels=spec.channels,
         clips=count_used(dataset.info),

@@ -24,7 +24,13 @@ from gblend.schemas import DatasetInfo
 from gblend.schemas.layout import CLIPS_FILE, DATASET_FILE, ShardDone, feature_file
 from gblend.schemas.shard_specs import skipped_rows, with_skipped_rows
 from gblend.schemas.tensor import TensorSpec
-from gblend.storage.dataset_files import read_dataset_info, read_shard_table, require_done
+from gblend.storage.dataset_files import (
+    DamagedFileError,
+    is_complete,
+    read_dataset_info,
+    read_shard_table,
+    require_done,
+)
 from gblend.storage.files import Store
 from gblend.storage.rows_in_use import rows_in_use, used_rows
 from gblend.storage.shard_files import ShardFiles
@@ -63,10 +69,26 @@ class ShardWork(Protocol):
         ...
 
 
+def has_intact_file(data: str, shard: str, done: ShardDone, name: str) -> bool:
+    """Whether a shard has the file of a modality as it was written. Of a remote file, only the size is compared."""
+    file = feature_file(name)
+    if file not in done.sizes or not is_complete(Store(data), f"{shard}/{file}", done.sizes[file]):
+        return False
+    try:
+        ShardFiles(data).require_intact(shard, file)
+    except DamagedFileError:
+        return False
+    return True
+
+
+def _has_column(work: ShardWork, shard: str, done: ShardDone) -> bool:
+    return work.has_column(shard, done) and has_intact_file(work.config.data, shard, done, work.config.name)
+
+
 def is_done(work: ShardWork, shard: str, done: ShardDone) -> bool:
     """Whether a shard has the column for all clips in use."""
     skipped = skipped_rows(done, work.config.name)
-    return work.has_column(shard, done) and set(skipped).isdisjoint(used_rows(work.config.data, work.info, shard))
+    return _has_column(work, shard, done) and set(skipped).isdisjoint(used_rows(work.config.data, work.info, shard))
 
 
 def write_column(work: ShardWork, shard: str, *, before_clip: Callable[[], None] = lambda: None) -> ShardDone:
@@ -78,7 +100,7 @@ def write_column(work: ShardWork, shard: str, *, before_clip: Callable[[], None]
     done = require_done(store, shard)
     if is_done(work, shard, done):
         return done
-    is_extended = work.has_column(shard, done)
+    is_extended = _has_column(work, shard, done)
     lacking = set(skipped_rows(done, name) if is_extended else range(done.clips))
     rows = [row for row in used_rows(work.config.data, work.info, shard) if row in lacking]
     modalities = tuple(filter(None, (work.reads, getattr(work, "timed_by", None))))
@@ -89,12 +111,12 @@ def write_column(work: ShardWork, shard: str, *, before_clip: Callable[[], None]
             before_clip()
             yield clip
 
-    clip_ids = read_shard_table(store, shard, CLIPS_FILE)["clip_id"]
+    clip_ids = read_shard_table(store, shard, CLIPS_FILE, done)["clip_id"]
     column = work.make(shard, rows, clips(), clip_ids.take(pa.array(rows, pa.int64())))
     table, spec = column.table, column.spec
     if len(rows) < done.clips:
         file = feature_file(name)
-        others = read_shard_table(store, shard, file) if is_extended else without_values(clip_ids, table.schema)
+        others = read_shard_table(store, shard, file, done) if is_extended else without_values(clip_ids, table.schema)
         order = np.arange(done.clips)
         order[rows] = done.clips + np.arange(len(rows))
         table = pa.concat_tables([others, table]).take(order)

@@ -250,3 +250,7 @@ class _ClipsInMemory(ClipReader):
     def read(self, shard: str, row: int, modalities: tuple[str, ...] | None = None) -> StoredClip:
         """Return a clip."""
         return self._clips[row]
+
+    def read_for_windows(self, shard: str, row: int, modalities: tuple[str, ...]) -> StoredClip:
+        """Return a clip."""
+        return self._clips[row]

@@ -1,7 +1,7 @@
 """Draws a contact sheet: an image with one row per clip, which shows its frames, optical flow and log-mel as stored.
 
 The rows are one clip of each class, or clips that the user names. Images are not cropped as for the model. If a
-clip lacks a modality, its cells are empty.
+clip lacks a modality, or its file is damaged, its cells are empty.
 """
 
 import difflib
@@ -67,7 +67,7 @@ def write_contact_sheet(path: str, data: str, *, clips: Sequence[str] = (), seed
     for split, at in chosen:
         index = indexes[split]
         texts = (labels[split][at], index.clip_ids[at], split)
-        rows.append((texts, reader.read(index.shards[at], int(index.rows[at]))))
+        rows.append((texts, reader.read_intact(index.shards[at], int(index.rows[at]))))
     buffer = io.BytesIO()
     Image.fromarray(draw_sheet(rows, info.features)).save(buffer, format="PNG")
     write_bytes(path, buffer.getvalue())

@@ -4,7 +4,7 @@ All clips are counted, but video and audio are measured on a sample (`gblend.ins
 sizes come from the storage, not from the dataset's own documents.
 """
 
-from collections.abc import Mapping
+from collections.abc import Collection, Mapping
 from dataclasses import asdict, dataclass, replace
 from itertools import combinations
 from typing import Any
@@ -14,18 +14,23 @@ import pyarrow as pa
 
 from gblend.data.clip_index import ClipIndex, resolve_modalities
 from gblend.data.dataset_summary import DatasetCounts, MissingClips, leaked_labels, summarize_dataset
+from gblend.data.dominant_clips import dominant_clip_notes
+from gblend.data.shard_reader import ClipReader
 from gblend.data.split import choose_clips, count_classes, left_out_notes, open_split
 from gblend.data.wrong_color_notes import wrong_color_notes
 from gblend.inspection.drift import Drift, class_drift, number_drift
 from gblend.inspection.media_statistics import MediaStatistics, measure_media, summary_statistics
 from gblend.pipelines.annotations.source_names import leak_notes
+from gblend.pipelines.shards.found_shards import FoundShards, find_shards, former_note
+from gblend.pipelines.shards.plan_restoring import lost_file_notes
 from gblend.schemas import SPLITS, DatasetInfo, Task, feature_file
 from gblend.schemas.heads import tasks_by_key
-from gblend.schemas.layout import CLIPS_FILE
-from gblend.storage.dataset_files import read_dataset_info
-from gblend.storage.files import open_fs, with_retries
+from gblend.schemas.layout import CLIPS_FILE, DONE_FILE
+from gblend.storage.dataset_files import DamagedFileError, lost_files, read_dataset_info
+from gblend.storage.files import Store, open_fs, with_retries
 from gblend.storage.rows_in_use import count_removed, removed_note
 from gblend.storage.shard_files import ShardFiles
+from gblend.storage.tensor_specs import with_columns_in_use
 
 
 @dataclass(frozen=True, kw_only=True, slots=True)
@@ -106,8 +111,8 @@ class Inventory:
     shared_groups: dict[tuple[str, str], int]
     """For each two splits, the number of groups that have clips in both."""
     notes: tuple[str, ...]
-    """Clips with wrong colors, contradictions between the dataset's documents, clips that training leaves out because
-    they lack a modality, and names or features that suggest a leak."""
+    """Missing and damaged files, clips with wrong colors, contradictions between the dataset's documents, clips that
+    training leaves out or that dominate a modality, names or features that suggest a leak, and what can be erased."""
 
     @property
     def missing(self) -> tuple[MissingClips, ...]:
@@ -150,12 +155,18 @@ def take_inventory(data: str) -> Inventory:
     """Read the documents, every ``clips.arrow``, the sizes of all files, and a sample of the clips of every split."""
     info, summary = read_dataset_info(data), summarize_dataset(data, with_texts=True)
     filled = info.splits
+    found = find_shards(Store(data), info)
+    lost = _find_lost_files(data, info, found)
+    intact = [name for name in info.columns if not any(feature_file(name) in files for files in lost.values())]
+    modalities = tuple(name for name in info.stored_modalities if name in intact or name not in info.columns)
     indexes = {
-        split: open_split(data, info, split, info.stored_modalities, missing="keep", unlabelled="keep").clips
-        for split in filled
+        split: open_split(data, info, split, modalities, missing="keep", unlabelled="keep").clips for split in filled
     }
     columns = {split: _read_columns(data, index) for split, index in indexes.items()}
-    media = {split: measure_media(data, info, index) for split, index in indexes.items()}
+    reader = ClipReader(data, info, info.features.network_modalities)
+    media = {split: measure_media(reader, index) for split, index in indexes.items()}
+    for shard, name in reader.damaged:
+        lost[shard].add(feature_file(name))
     classes = tuple(_count_classes(key, task, indexes) for key, task in tasks_by_key(info.tasks).items())
     pairs = list(combinations(filled, 2))
     splits = tuple(
@@ -172,14 +183,46 @@ def take_inventory(data: str) -> Inventory:
         drifts=tuple(drift for pair in pairs for drift in _compare_splits(pair, classes, columns, media)),
         shared_groups={pair: len(indexes[pair[0]].groups.shared_with(indexes[pair[1]].groups)) for pair in pairs},
         notes=(
+            *lost_file_notes(data, {shard: (found.present.get(shard), files) for shard, files in lost.items()}),
             *(note[0].lower() + note[1:-1] for note in wrong_color_notes(data, info, info.stored_modalities)),
             *_contradictions(info, summary, splits),
             *_clips_to_drop(info, indexes),
+            *_dominant_clips(data, info, intact),
             *_name_leaks(indexes),
             *leaked_labels(data),
             *([removed_note(removed)] if (removed := count_removed(info)) else []),
+            *([former_note(former)] if (former := [name for name in found.former if name not in lost]) else []),
         ),
     )
+
+
+def _find_lost_files(data: str, info: DatasetInfo, found: FoundShards) -> dict[str, set[str]]:
+    """Return the missing and damaged files of every shard. Files of tensors have no index, so local ones are read."""
+    store, files = Store(data), ShardFiles(data)
+
+    def of_shard(shard: str) -> set[str]:
+        if (done := found.present.get(shard)) is None:
+            names = map(feature_file, info.stored_modalities)
+            lost = {name for name in names if store.size(f"{shard}/{name}") is None}
+            return lost | {DONE_FILE} if info.index else lost  # Readers need none, so other programs may write none.
+        lost = set(lost_files(store, shard, done))
+        for file in {*map(feature_file, info.columns)} - lost:
+            try:
+                files.require_intact(shard, file)
+            except DamagedFileError:
+                lost.add(file)
+        return lost
+
+    names = [shard.name for shard in info.shards]
+    return dict(zip(names, files.map(of_shard, names), strict=True))
+
+
+def _dominant_clips(data: str, info: DatasetInfo, names: Collection[str]) -> list[str]:
+    if "train" not in info.splits:
+        return []
+    info = with_columns_in_use(data, info)
+    columns = {name: spec for name, spec in info.columns.items() if name in names}
+    return [note.removesuffix(".") for note in dominant_clip_notes(ShardFiles.by_checked_ranges(data), info, columns)]
 
 
 def _read_columns(data: str, index: ClipIndex) -> ClipColumns:
@@ -207,10 +250,15 @@ def _count_split(split: str, info: DatasetInfo, index: ClipIndex | None, columns
         groups=len(set(groups)),
         seconds=float(durations_s.sum()),
         duration_s=dict(summary_statistics(durations_s)) if len(durations_s) else {},
-        present={name: int(present[name].sum()) if present else 0 for name in info.stored_modalities},
+        present={name: _count_present(info, split, present, name) for name in info.stored_modalities},
         silent=int(np.sum(columns.get("silent", ()))),
         still=int(np.sum(columns.get("still", ()))),
     )
+
+
+def _count_present(info: DatasetInfo, split: str, present: Mapping[str, np.ndarray], name: str) -> int:
+    """Count the clips that have a modality. Without its files, that is the number in ``dataset.json``."""
+    return int(present[name].sum()) if name in present else info.present.get(split, {}).get(name, 0)
 
 
 def _count_classes(key: str, task: Task, indexes: Mapping[str, ClipIndex]) -> ClassCounts:
@@ -241,7 +289,8 @@ def _measure_storage(data: str, info: DatasetInfo, indexes: Mapping[str, ClipInd
         shard, _, file = path[len(root.rstrip("/")) + 1 :].rpartition("/")
         sizes[kinds.get(file, "other") if shard in shards else "other"].append(details["size"])
     clips: dict[str, int] = {
-        name: sum(int(index.present[name].sum()) for index in indexes.values()) for name in info.stored_modalities
+        name: sum(_count_present(info, split, index.present, name) for split, index in indexes.items())
+        for name in info.stored_modalities
     }
     clips["clips"] = sum(map(len, indexes.values()))
     return tuple(
@@ -287,7 +336,9 @@ def _clips_to_drop(info: DatasetInfo, indexes: Mapping[str, ClipIndex]) -> tuple
     """Report which clips training leaves out by default for a missing modality, and whether that costs a class."""
     splits = {}
     for split, index in indexes.items():
-        read = replace(index, present={name: index.present[name] for name in resolve_modalities(info, ())})
+        read = replace(
+            index, present={name: index.present[name] for name in resolve_modalities(info, ()) if name in index.present}
+        )
         splits[split] = choose_clips(read, missing="drop", unlabelled="keep")
     notes = left_out_notes(splits, tasks_by_key(info.tasks), lead="Training leaves out")
     return tuple(note[0].lower() + note[1:].removesuffix(".") for note in notes)

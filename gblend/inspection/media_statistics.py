@@ -16,9 +16,9 @@ from gblend.data.clip_index import ClipIndex
 from gblend.data.image_reader import ImageReader
 from gblend.data.inputs import flow_to_pixels
 from gblend.data.shard_reader import ClipReader
-from gblend.data.stored_clip import StoredClip, decode_clip_rows
+from gblend.data.stored_clip import StoredClip
 from gblend.inspection.repeated_frames import Fields, repeated_fraction
-from gblend.schemas import DatasetInfo, FeatureSpec
+from gblend.schemas import FeatureSpec
 
 MAX_CLIPS = 256
 """Maximum number of clips to measure in each split."""
@@ -61,20 +61,20 @@ class MediaStatistics:
     """For each clip with consecutive flow fields, which fraction of them is empty because frames repeat."""
 
 
-def measure_media(data: str, info: DatasetInfo, index: ClipIndex) -> MediaStatistics:
-    """Measure a random sample of the clips in ``index``, which come from one split."""
+def measure_media(reader: ClipReader, index: ClipIndex) -> MediaStatistics:
+    """Measure a random sample of the clips in ``index``, which come from one split. Damaged files are left out."""
     rng = np.random.default_rng(0)
     shards = sorted(index.shards.counts())
     chosen_shards = {shards[position] for position in rng.permutation(len(shards))[:MAX_SHARDS]}
     candidates = np.flatnonzero(index.shards.is_in(chosen_shards))
     sample = index.take(np.sort(rng.permutation(candidates)[:MAX_CLIPS]))
-    reader = ClipReader(data, info, info.features.network_modalities)
+    info = reader.info
     values: dict[str, list[float]] = {name: [] for name in QUANTITIES}
     sizes = Counter[str]()
     repeated_fractions = []
     for shard, row in zip(sample.shards, sample.rows.tolist(), strict=True):
-        rows = reader.read_rows(shard, row, reader.modalities)
-        clip = decode_clip_rows(rows, {})
+        rows = reader.read_intact_rows(shard, row)
+        clip = reader.clip_of(shard, rows)
         if clip.rgb is not None:
             values["brightness"].append(float(decode_frame(clip, len(clip.rgb) // 2, info.features).mean()))
         if clip.flow is not None:

@@ -12,6 +12,7 @@ from gblend.config import ComputeConfig, TrainConfig
 from gblend.config.settings import Settings
 from gblend.config.versions import former_rules, unchosen_settings, version_of
 from gblend.data.run_data import RunData
+from gblend.data.stored_clip_dataset import StoredClipDataset
 from gblend.estimation.probes import SubmitProbes
 from gblend.methods import RunSpec, find_method
 from gblend.methods.average import Average
@@ -91,6 +92,9 @@ def make_trainer(run: RunSetup, parts: TrainerParts, *, compute: ComputeConfig, 
     method = find_method(run.spec.method)
     version = version_of(run.stored)
     data = run.data
+    for clips in (data.train, data.heldout, *data.splits.values()):
+        if isinstance(clips, StoredClipDataset):
+            clips.require_intact_tensors()
     seed = run.spec.seed
     fresh_head = None
     if isinstance(method, Average):

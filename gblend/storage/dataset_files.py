@@ -4,6 +4,8 @@
 """
 
 import hashlib
+import os
+import shlex
 from collections.abc import Mapping
 from dataclasses import dataclass
 from functools import lru_cache
@@ -13,6 +15,8 @@ import pyarrow.parquet as pq
 
 from gblend.errors import InputError
 from gblend.schemas.checks import require_columns
+from gblend.schemas.embedding_source import EmbeddingSource, SpeechSource
+from gblend.schemas.features import STORED_MODALITIES
 from gblend.schemas.indexes import DATASET_INDEX_FILE, ORIGIN_COLUMN
 from gblend.schemas.layout import (
     CLIPS_FILE,
@@ -22,12 +26,21 @@ from gblend.schemas.layout import (
     SHARD_LEDGER_FILE,
     DatasetInfo,
     ShardDone,
+    feature_name,
 )
+from gblend.schemas.shard_specs import SPEECH_KEY
 from gblend.schemas.tables import LEDGER_SCHEMA
 from gblend.storage.files import Store
 
 HINT = "rerun `gblend preprocess`"
-"""Hint for missing or damaged shard files."""
+"""Hint for missing or damaged documents and tables."""
+
+ARROW_END = b"ARROW1"
+"""The last bytes of every Arrow IPC file."""
+
+
+class DamagedFileError(InputError):
+    """A file of a shard is missing or damaged. Work that does not need the file goes on without it."""
 
 
 def read_dataset_info(data: str) -> DatasetInfo:
@@ -69,47 +82,102 @@ def changed_dataset_error(data: str) -> InputError:
 
 
 def read_done(store: Store, shard: str) -> ShardDone | None:
-    """Read the ``done.json`` of a shard; None if there is none."""
+    """Read the ``done.json`` of a shard; None if it is missing or damaged, which only its writers must mind."""
     stored = store.read(f"{shard}/{DONE_FILE}")
     try:
         return None if stored is None else ShardDone.loads(stored.decode())
-    except ValueError as error:
-        path = f"{store.url.rstrip('/')}/{shard}/{DONE_FILE}"
-        raise InputError(f"{path} cannot be read ({error}); {HINT}") from None
+    except ValueError:
+        return None
 
 
 def find_done(store: Store, shard: str) -> ShardDone | None:
-    """Read the ``done.json`` of a shard; None if the shard is not finished.
-
-    A shard also counts as unfinished if its ``done.json`` cannot be read or one of its files has another size than
-    stated there, as after a crash of the machine or an interrupted copy.
-    """
-    try:
-        done = read_done(store, shard)
-    except ValueError:
-        return None
+    """Read the ``done.json`` of a shard that a job is writing; None unless all its files are there."""
+    done = read_done(store, shard)
     if done is None or not {CLIPS_FILE, SHARD_LEDGER_FILE} <= set(done.sizes):
         return None
-    return done if all(store.size(f"{shard}/{file}") == size for file, size in done.sizes.items()) else None
+    return None if lost_files(store, shard, done) else done
 
 
 def require_done(store: Store, shard: str) -> ShardDone:
-    """Read the ``done.json`` of a shard. An unfinished shard is an `InputError`."""
-    done = find_done(store, shard)
+    """Read the ``done.json`` of a shard of a dataset, which may have lost other files."""
+    done = read_done(store, shard)
     if done is None:
-        raise InputError(f"shard {shard} of {store.url} is not finished; run `gblend preprocess` again first")
+        raise DamagedFileError(f"{store.url.rstrip('/')}/{shard}/{DONE_FILE} is missing or damaged; {HINT}")
     return done
 
 
-def read_shard_table(store: Store, name: str, file: str) -> pa.Table:
-    """Read a whole Arrow file of a finished shard, such as ``clips.arrow``."""
-    data = store.read(f"{name}/{file}")
+def lost_files(store: Store, shard: str, done: ShardDone) -> frozenset[str]:
+    """Return the files of a shard that are missing or incomplete, as after a crash or an interrupted copy."""
+    return frozenset(file for file, size in done.sizes.items() if not is_complete(store, f"{shard}/{file}", size))
+
+
+def is_complete(store: Store, name: str, size: int) -> bool:
+    """Whether an Arrow file has its size, and on a disk also its end: some tools reserve the space before they copy."""
+    if not store.is_local:
+        return store.size(name) == size
+    try:
+        with open(store.path(name), "rb", buffering=0) as file:
+            file.seek(max(0, size - len(ARROW_END)))
+            return file.read(len(ARROW_END) + 1) == ARROW_END
+    except (FileNotFoundError, NotADirectoryError, IsADirectoryError):
+        return False
+    except PermissionError:  # A user may be denied a modality.
+        return os.path.getsize(store.path(name)) == size
+
+
+def read_shard_table(store: Store, name: str, file: str, done: ShardDone | None = None) -> pa.Table:
+    """Read a whole Arrow file of a finished shard, such as ``clips.arrow``.
+
+    It is checked against ``done``. Without that, a local shard's own is read; for a remote one, that would double the
+    requests.
+    """
+    path, data = f"{store.url.rstrip('/')}/{name}/{file}", store.read(f"{name}/{file}")
     if data is None:
-        raise InputError(f"shard {name} has a {DONE_FILE} but no {file}; delete its directory and rerun")
+        raise missing_file_error(path)
+    if done is None and store.is_local:
+        done = read_done(store, name)
+    if done is not None and file in done.checksums and hashlib.sha256(data).hexdigest() != done.checksums[file]:
+        raise damaged_file_error(path)
     try:
         return pa.ipc.open_file(data).read_all()
-    except pa.ArrowInvalid as error:
-        raise InputError(f"{file} of shard {name} is damaged ({error}); delete its directory and rerun") from None
+    except (pa.ArrowInvalid, OSError) as error:
+        raise damaged_file_error(path, f"is not a whole Arrow file ({error})") from None
+
+
+def missing_file_error(path: str) -> DamagedFileError:
+    """Return the error for a file of a shard that does not exist."""
+    return DamagedFileError(f"{path} is missing; copy it from another copy of the dataset, or {_remedy_at(path)}")
+
+
+def damaged_file_error(path: str, problem: str = "is damaged: it has other bytes than were stored") -> DamagedFileError:
+    """Return the error for a damaged file of a shard. Its intact clips may have no video, so it must not be deleted."""
+    return DamagedFileError(f"{path} {problem}; move this file away and {_remedy_at(path)}")
+
+
+def _remedy_at(path: str) -> str:
+    directory, _, file = path.rpartition("/")
+    is_built_in = file in (CLIPS_FILE, SHARD_LEDGER_FILE) or feature_name(file) in STORED_MODALITIES
+    data = directory.rsplit("/", 2)[0]
+    return remedy_for(data, file, None if is_built_in else read_done(Store(data), directory[len(data) + 1 :]))
+
+
+def remedy_for(data: str, file: str, done: ShardDone | None) -> str:
+    """Return how a file of a shard is made again.
+
+    >>> remedy_for("data", "flow.arrow", None)
+    'repeat `gblend preprocess` with flow among its --modalities, which needs the videos'
+    """
+    name = feature_name(file)
+    if name in STORED_MODALITIES:
+        return f"repeat `gblend preprocess` with {name} among its --modalities, which needs the videos"
+    spec = {} if done is None else done.specs.get(name, {})
+    if "source" in spec:
+        return f"run `{EmbeddingSource.from_json(spec['source']).embed_command(data=data, name=name)}`"
+    if SPEECH_KEY in spec:
+        return f"run `{SpeechSource.from_json(spec[SPEECH_KEY]).transcribe_command(data=data, name=name)}`"
+    if "column" in spec:
+        return f"run `gblend column --data {shlex.quote(data)} --name {name} --values FILE` with its tensors"
+    return "repeat `gblend preprocess`"
 
 
 def read_ledger(data: str) -> pa.Table | None:
@@ -141,7 +209,7 @@ def _find_table(data: str, file: str, *, hint: str, columns: list[str] | None = 
     stored = Store(data).read(file)
     try:
         return None if stored is None else pq.ParquetFile(pa.BufferReader(stored)).read(columns, use_threads=False)
-    except pa.ArrowInvalid as error:
+    except (pa.ArrowInvalid, OSError) as error:
         raise InputError(f"{data.rstrip('/')}/{file} is not a Parquet file ({error}); {hint}") from None
 
 

@@ -60,9 +60,9 @@ def make_range_index(source: io.BufferedIOBase) -> tuple[bytes, str]:
     return contents + _seal(contents, sha256), sha256
 
 
-def is_index_of(index: bytes, sha256: str) -> bool:
+def is_index_of(index: bytes | memoryview, sha256: str) -> bool:
     """Return whether an index is undamaged, and was made of the file with this checksum."""
-    return index[-DIGEST_BYTES:] == _seal(index[:-DIGEST_BYTES], sha256)
+    return bytes(index[-DIGEST_BYTES:]) == _seal(index[:-DIGEST_BYTES], sha256)
 
 
 def parse_range_index(index: pa.Buffer) -> tuple[pa.RecordBatch, pa.Schema]:
@@ -81,8 +81,10 @@ def block_checksums(data: bytes) -> list[int]:
     return [zlib.crc32(view[start : start + BLOCK_BYTES]) for start in range(0, len(view), BLOCK_BYTES)]
 
 
-def _seal(contents: bytes, sha256: str) -> bytes:
-    return hashlib.sha256(sha256.encode() + contents).digest()
+def _seal(contents: bytes | memoryview, sha256: str) -> bytes:
+    digest = hashlib.sha256(sha256.encode())
+    digest.update(contents)
+    return digest.digest()
 
 
 def _last_column(batch: pa.RecordBatch) -> tuple[pa.Buffer | None, np.ndarray | None]:

@@ -29,7 +29,7 @@ import pyarrow as pa
 
 from gblend.errors import InputError
 from gblend.process.system import has_locks, lock_file, require_unix, temporary_directory_with_locks, user_id
-from gblend.storage.dataset_files import BegunDataset, changed_dataset_error
+from gblend.storage.dataset_files import BegunDataset, changed_dataset_error, damaged_file_error, missing_file_error
 from gblend.storage.open_file import open_file
 from gblend.storage.scratch import is_at, locked
 from gblend.storage.store_errors import NoRangesError
@@ -66,15 +66,15 @@ class StoredFile:
         """Return the error for the case that the file does not exist."""
         if self.begun is not None and self.begun.has_changed():
             return changed_dataset_error(self.begun.data)
-        return InputError(f"{self.url} is missing; rerun `gblend preprocess`")
+        return missing_file_error(self.url)
 
     def changed_error(self) -> ValueError:
         """Return the error for the case that the file has other contents."""
         if self.begun is not None and self.begun.has_changed():
             return changed_dataset_error(self.begun.data)
-        return InputError(
-            f"{self.url} is not what its shard's done.json says (SHA-256 {self.sha256[:12]}..., {self.size} bytes); "
-            "it has changed or is damaged: delete its directory and rerun `gblend preprocess`"
+        stated = f"SHA-256 {self.sha256[:12]}..., {self.size} bytes"
+        return damaged_file_error(
+            self.url, f"is not what its shard's done.json says ({stated}): it has changed or is damaged"
         )
 
 

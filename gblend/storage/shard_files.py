@@ -1,6 +1,6 @@
 """The Arrow files of a dataset's shards, and where their bytes come from.
 
-    a local dataset                          memory maps
+    a local dataset                          memory maps (`gblend.storage.mapped_file`)
     a remote one that fits into the cache    copies on the disk of the node (`gblend.storage.shard_cache`)
     a larger one, or without a cache         byte ranges (`gblend.storage.range_file`)
 
@@ -8,6 +8,9 @@
 copies and byte ranges are checked against the checksums that the shards had when the job began, and a local file
 against the checksum that its ``done.json`` has when the file is opened. A plain ``ShardFiles(data)`` reads remote
 record batches unchecked, which suits a look at a few clips.
+
+Local bytes are checked as they are read: clips by the index of their file, if it has one, and a file that is read whole
+by its SHA-256.
 """
 
 import hashlib
@@ -16,29 +19,41 @@ from collections import deque
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from concurrent.futures import Future
 from contextlib import suppress
+from functools import partial
 from typing import TypeVar
 
 import pyarrow as pa
 
 from gblend.errors import InputError
-from gblend.schemas.layout import DONE_FILE, DatasetInfo, ShardDone, feature_file
+from gblend.schemas.indexes import range_index_file
+from gblend.schemas.layout import DONE_FILE, DatasetInfo, feature_file
 from gblend.schemas.shard_specs import origin_of
 from gblend.storage.dataset_files import (
     HINT,
     BegunDataset,
     IndexedFile,
     changed_dataset_error,
+    damaged_file_error,
+    missing_file_error,
     read_dataset_index,
     read_done,
     read_shard_table,
+    require_done,
 )
 from gblend.storage.files import REQUESTS_IN_FLIGHT, Store, is_local
+from gblend.storage.mapped_file import MappedFile
 from gblend.storage.open_file import open_file
 from gblend.storage.range_file import RangeFile, request_pool
+from gblend.storage.range_index import is_index_of
 from gblend.storage.shard_cache import DOWNLOAD_ATTEMPTS, ShardCache, StoredFile
 
 Item = TypeVar("Item")
 Result = TypeVar("Result")
+
+ClipFile = pa.RecordBatchFileReader | RangeFile | MappedFile
+
+_intact: dict[str, tuple[object, ...]] = {}
+"""The local files and indexes whose SHA-256 this process has checked, with their `_version` at that time."""
 
 
 class ShardFiles:
@@ -122,11 +137,56 @@ class ShardFiles:
         while pending:
             yield pending.popleft().result()
 
-    def open_clips(self, shard: str, file: str) -> pa.RecordBatchFileReader | RangeFile:
+    def open_clips(self, shard: str, file: str) -> ClipFile:
         """Open the file of a modality, to read single clips."""
         if self.by_ranges:
             return RangeFile(self.data, f"{shard}/{file}", self.stored(shard, file), self.cache)
-        return self.open(shard, file)
+        if not self.is_local or (index := self._local_index(shard, file)) is None:
+            return self.open(shard, file)
+        contents, _ = self._map(shard, file)
+        error = partial(damaged_file_error, self.path(shard, file))
+        if contents.size != self._entry(shard, file).size:
+            raise error(f"is not a whole Arrow file ({contents.size} of {self._entry(shard, file).size} bytes)")
+        return MappedFile(contents, index, error)
+
+    def _local_index(self, shard: str, file: str) -> pa.Buffer | None:
+        """Map the index of a local file; None if it is missing, damaged or that of other contents."""
+        path = self.path(shard, range_index_file(file))
+        try:
+            index, status = _map_file(path)
+            sha256 = self._entry(shard, file).sha256
+        except (OSError, InputError):
+            return None
+        if _intact.get(path) != _version(status, sha256):
+            if not is_index_of(memoryview(index), sha256):
+                return None
+            _intact[path] = _version(status, sha256)
+        return index
+
+    def require_intact(self, shard: str, file: str) -> None:
+        """Check the SHA-256 of a local file, unless this process has. Without ``done.json``, it may be unknown."""
+        if not self.is_local:
+            return
+        try:
+            sha256 = self._entry(shard, file).sha256
+        except InputError:
+            return
+        path, (contents, status) = self.path(shard, file), self._map(shard, file)
+        if _intact.get(path) != _version(status, sha256):
+            if hashlib.sha256(memoryview(contents)).hexdigest() != sha256:
+                raise damaged_file_error(path)
+            _intact[path] = _version(status, sha256)
+
+    def _map(self, shard: str, file: str) -> tuple[pa.Buffer, os.stat_result]:
+        try:
+            contents, status = _map_file(self.path(shard, file))
+        except FileNotFoundError:
+            raise self._missing_error(shard, file) from None
+        self._require_expected(shard, file, status)
+        return contents, status
+
+    def _missing_error(self, shard: str, file: str) -> InputError:
+        return changed_dataset_error(self.data) if self._has_changed() else missing_file_error(self.path(shard, file))
 
     def open(self, shard: str, file: str, *, fields: list[int] | None = None) -> pa.RecordBatchFileReader:
         """Open an Arrow IPC file of a shard. ``fields`` are the indices of the columns to read; by default, all.
@@ -139,17 +199,12 @@ class ShardFiles:
             if self.copies is not None:
                 return pa.ipc.open_file(pa.BufferReader(self.copies.open(self.stored(shard, file))), options=options)
             if self.is_local:
-                # The file is closed and stays mapped: a large dataset has more files than a process may have open.
-                with pa.memory_map(Store(path).root) as source:
-                    self._require_expected(shard, file, os.fstat(source.fileno()))
-                    return pa.ipc.open_file(pa.BufferReader(source.read_buffer()), options=options)
+                return _open_mapped(self._map(shard, file)[0], options, path)
             return pa.ipc.open_file(pa.PythonFile(open_file(path), mode="r"), options=options)
         except FileNotFoundError:
-            if self._has_changed():
-                raise changed_dataset_error(self.data) from None
-            raise InputError(f"{path} is missing; {HINT}") from None
+            raise self._missing_error(shard, file) from None
         except pa.ArrowInvalid as error:
-            raise InputError(f"{path} is not a whole Arrow file ({error}); {HINT}") from None
+            raise damaged_file_error(path, f"is not a whole Arrow file ({error})") from None
 
     def _require_expected(self, shard: str, file: str, status: os.stat_result) -> None:
         """Raise `InputError` if a local file that was just opened is not the one that the job began with.
@@ -161,9 +216,7 @@ class ShardFiles:
         version = (status.st_ino, status.st_mtime_ns, status.st_size)
         if expected is None or self._checked.get((shard, file)) == version:
             return
-        done = None
-        with suppress(InputError):  # Readers need only the other files, so a copy may lack it.
-            done = read_done(Store(self.data), shard)
+        done = read_done(Store(self.data), shard)  # Readers need only the other files, so a copy may lack it.
         if self._has_changed() if done is None else done.checksums.get(file) != expected.sha256:
             raise changed_dataset_error(self.data)
         self._checked[shard, file] = version
@@ -174,7 +227,9 @@ class ShardFiles:
     def read_table(self, shard: str, file: str) -> pa.Table:
         """Read a whole file. A remote one takes one request."""
         if self.is_local or self.copies is not None:
-            return self.open(shard, file).read_all()
+            opened = self.open(shard, file)
+            self.require_intact(shard, file)
+            return opened.read_all()
         if not self.by_ranges:
             return read_shard_table(Store(self.data), shard, file)
         stored = self.stored(shard, file)
@@ -209,7 +264,7 @@ class ShardFiles:
         if (shard, file) in self._index:
             return self._index[shard, file]
         if (shard, file) not in self._of_shards:
-            done = self._read_done(shard)
+            done = require_done(Store(self.data), shard)
             for name, sha256 in done.checksums.items():
                 entry = IndexedFile(size=done.sizes[name], sha256=sha256, origin=origin_of(done, name), missing=[])
                 self._of_shards.setdefault((shard, name), entry)
@@ -217,8 +272,19 @@ class ShardFiles:
                 raise InputError(f"{self.path(shard, DONE_FILE)} does not name {file}; {HINT}")
         return self._of_shards[shard, file]
 
-    def _read_done(self, shard: str) -> ShardDone:
-        done = read_done(Store(self.data), shard)
-        if done is None:
-            raise InputError(f"{self.path(shard, DONE_FILE)} is missing: the shard is not finished; {HINT}")
-        return done
+
+def _map_file(path: str) -> tuple[pa.Buffer, os.stat_result]:
+    """The file is closed and stays mapped: a large dataset has more files than a process may have open."""
+    with pa.memory_map(Store(path).root) as source:
+        return source.read_buffer(), os.fstat(source.fileno())
+
+
+def _open_mapped(contents: pa.Buffer, options: pa.ipc.IpcReadOptions, path: str) -> pa.RecordBatchFileReader:
+    try:
+        return pa.ipc.open_file(pa.BufferReader(contents), options=options)
+    except OSError as error:  # No file is read here: this is Arrow's error for a damaged footer.
+        raise damaged_file_error(path, f"is not a whole Arrow file ({error})") from None
+
+
+def _version(status: os.stat_result, sha256: str) -> tuple[object, ...]:
+    return status.st_ino, status.st_ctime_ns, status.st_size, sha256

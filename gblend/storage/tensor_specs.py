@@ -9,6 +9,7 @@ import math
 from collections import defaultdict
 from collections.abc import Mapping, Sequence
 from dataclasses import asdict, dataclass, replace
+from functools import reduce
 from typing import Any
 
 import numpy as np
@@ -19,7 +20,7 @@ from gblend.schemas.layout import DatasetInfo, ShardDone, feature_file
 from gblend.schemas.tables import pc
 from gblend.schemas.tensor import MOST_STEPS, TensorForm, TensorSpec
 from gblend.storage.channel_statistics import Moments
-from gblend.storage.dataset_files import read_done
+from gblend.storage.dataset_files import DamagedFileError, read_done
 from gblend.storage.files import Store
 from gblend.storage.rows_in_use import UsedRows, rows_in_use
 from gblend.storage.shard_files import ShardFiles
@@ -93,7 +94,7 @@ def summarize_used(
     data: str, done: Mapping[str, ShardDone], used: Mapping[str, UsedRows], names: Sequence[str]
 ) -> dict[str, TensorSummary]:
     """Sum up the clips in use, with the moments of the training clips. A modality that none has is left out."""
-    files, summaries = ShardFiles(data), {}
+    files, summaries = ShardFiles.by_checked_ranges(data), {}
     for name in names:
         stored = _stored_summaries(done, name)
         form = next(iter(stored.values())).form
@@ -114,6 +115,24 @@ def summarize_used(
         if steps := max(training.steps, others.steps):
             summaries[name] = TensorSummary(form=form, steps=steps, moments=training.moments or others.moments)
     return summaries
+
+
+def summarize_intact(
+    data: str, done: Mapping[str, ShardDone], used: Mapping[str, UsedRows], names: Sequence[str]
+) -> tuple[dict[str, TensorSummary], list[str]]:
+    """Return `summarize_used`, and the modalities that it lacks because it needs a missing or damaged file."""
+    summaries, damaged = {}, []
+    for name in names:
+        try:
+            summaries |= summarize_used(data, done, used, [name])
+        except DamagedFileError:
+            damaged.append(name)
+    return summaries, damaged
+
+
+def summarize_all(done: Mapping[str, ShardDone], name: str) -> TensorSummary:
+    """Sum up all rows of a modality, also those that are not in use. That needs none of its files."""
+    return reduce(TensorSummary.join, _stored_summaries(done, name).values())
 
 
 def specs_of(summaries: Mapping[str, TensorSummary], stored: Mapping[str, TensorSpec]) -> dict[str, TensorSpec]:
@@ -160,15 +179,19 @@ def tensor_names(done: Mapping[str, ShardDone], info: DatasetInfo | None) -> lis
 
 
 def with_columns_in_use(data: str, info: DatasetInfo) -> DatasetInfo:
-    """Return a dataset whose embeddings and features are described for the clips that it uses."""
+    """Return a dataset whose embeddings and features are described for the clips that it uses.
+
+    A modality with a damaged file keeps its description, and only a job that reads it is stopped, by that file.
+    """
     if info.columns_in_use or (info.features.modalities and all(spec.sha256 for spec in info.columns.values())):
         return info
     if (done := _read_documents(data, info)) is None:
         return info
     names = [name for name in tensor_names(done, info) if name in info.columns or not info.features.modalities]
-    specs = specs_of(summarize_used(data, done, rows_in_use(data, info), names), info.columns)
-    others = {name: spec for name, spec in info.columns.items() if name not in names}
-    return replace(info, columns=dict(sorted((others | specs).items())), columns_in_use=True)
+    summaries, damaged = summarize_intact(data, done, rows_in_use(data, info), names)
+    others = {name: spec for name, spec in info.columns.items() if name not in names or name in damaged}
+    columns = dict(sorted((others | specs_of(summaries, info.columns)).items()))
+    return replace(info, columns=columns, columns_in_use=not damaged)
 
 
 def specs_of_all_rows(data: str, info: DatasetInfo) -> dict[str, TensorSpec]:
@@ -204,6 +227,6 @@ def _stored_summaries(done: Mapping[str, ShardDone], name: str) -> dict[str, Ten
             raise InputError(
                 f"{name} has the shape {list(summary.form.shape)} a step in shard {shard} and {list(form.shape)} in "
                 f"{first}; the time must be the first axis, and the others the same; correct the files of one of "
-                "these shards, delete its directory and run the job again"
+                "these shards, move its directory away and run the job again"
             )
     return stored

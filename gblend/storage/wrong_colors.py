@@ -10,6 +10,7 @@ of a dataset that it extended. Nothing in its documents names the release, so it
 """
 
 from collections.abc import Sequence
+from dataclasses import replace
 
 import numpy as np
 import pyarrow as pa
@@ -18,7 +19,7 @@ from jaxtyping import UInt8
 from gblend.schemas.features import FeatureSpec
 from gblend.schemas.layout import DatasetInfo, ShardDone, feature_file
 from gblend.storage.range_file import RangeFile
-from gblend.storage.shard_files import ShardFiles
+from gblend.storage.shard_files import ClipFile, ShardFiles
 
 RGB_FILE = feature_file("rgb")
 
@@ -62,6 +63,14 @@ def listed_rows(done: ShardDone) -> list[int] | None:
     return done.specs.get(WRONG_COLORS_KEY, {}).get("rows")
 
 
+def with_old_embeddings(done: ShardDone) -> ShardDone:
+    """Return ``done.json`` with the mark that its embeddings are older than the repair of the colors."""
+    specs = {
+        name: {**spec, OF_WRONG_COLORS_KEY: True} if "source" in spec else spec for name, spec in done.specs.items()
+    }
+    return replace(done, specs=specs)
+
+
 def find_wrong_rows(data: str, shard: str, done: ShardDone) -> list[int]:
     """Return the rows of a shard's clips with wrong colors."""
     if (listed := listed_rows(done)) is not None:
@@ -70,14 +79,14 @@ def find_wrong_rows(data: str, shard: str, done: ShardDone) -> list[int]:
         return []
     files = ShardFiles.by_checked_ranges(data)
     file = files.open_clips(shard, RGB_FILE)
-    heights = (file.entries if isinstance(file, RangeFile) else file.read_all())["height"].to_pylist()
+    heights = (file.read_all() if isinstance(file, pa.RecordBatchFileReader) else file.entries)["height"].to_pylist()
     rows = [row for row, height_px in enumerate(heights) if height_px is not None and is_affected_height(height_px)]
     if not rows or done.sampling["format_version"] >= FIRST_FORMAT:
         return rows
     return rows if _have_misplaced_planes(file, rows[:EXAMINED_CLIPS]) else []
 
 
-def _have_misplaced_planes(file: pa.RecordBatchFileReader | RangeFile, rows: Sequence[int]) -> bool:
+def _have_misplaced_planes(file: ClipFile, rows: Sequence[int]) -> bool:
     from gblend.storage.h264 import H264Decoder  # Readers of other datasets need not load FFmpeg.
 
     evidence = []

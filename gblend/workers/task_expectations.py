@@ -5,14 +5,12 @@ The driver looks again for every attempt. So labels that are corrected on shared
 
 import os
 from collections.abc import Iterable, Sequence
-from contextlib import suppress
 from functools import partial
 from importlib import import_module
 
 from gblend.config import TrainConfig
 from gblend.config.code_checksum import CodeFiles
 from gblend.embedding.extractor import LIBRARIES, run_of
-from gblend.errors import InputError
 from gblend.methods import is_custom
 from gblend.networks.backbones.hub import cached_revision
 from gblend.networks.pretrained import readable_path
@@ -134,7 +132,6 @@ def _describe_dataset(data: str, modalities: tuple[str, ...], *, reads_labels: b
         files = [CLIPS_FILE, *map(feature_file, modalities or info.stored_modalities)]
         for shard in names[:: -(1 + len(names) // SAMPLED_SHARDS)]:  # From the end, which a copy reaches last.
             contents += [store.size(f"{shard}/{file}") for file in files]
-            with suppress(InputError):  # Local shards are read without it, so it may be damaged for the driver too.
-                done = read_done(store, shard)
-                contents += [done and done.checksums.get(file) for file in files]
+            done = read_done(store, shard)
+            contents += [done and done.checksums.get(file) for file in files]
     return f"checksum {fingerprint_of(contents)[:12]}"

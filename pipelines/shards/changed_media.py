@@ -127,7 +127,11 @@ def _media_comparison(
     def compare(shard: FinishedShard) -> OutdatedRows:
         rows = np.flatnonzero(is_whole(shard.ledger))
         pairs = list(zip(rows.tolist(), shard.ledger["uri"].take(rows).to_pylist(), strict=True))
-        if has_audio_files and AUDIO_URI in (clips := read_shard_table(store, shard.name, CLIPS_FILE)).column_names:
+        has_clips = has_audio_files and CLIPS_FILE not in shard.lost
+        if (
+            has_clips
+            and AUDIO_URI in (clips := read_shard_table(store, shard.name, CLIPS_FILE, shard.done)).column_names
+        ):
             audio = clips[AUDIO_URI].take(shard.ledger["row"].take(rows)).to_pylist()
             pairs += [(row, uri) for row, uri in zip(rows.tolist(), audio, strict=True) if uri is not None]
         files = [uri for uri in dict.fromkeys(uri for _, uri in pairs) if not is_hashed_whole(uri)]

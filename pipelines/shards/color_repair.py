@@ -17,7 +17,12 @@ from gblend.pipelines.shards.write_shard import decode_rows
 from gblend.schemas.layout import CLIPS_FILE, DONE_FILE, ShardDone
 from gblend.storage.dataset_files import read_shard_table, require_done
 from gblend.storage.files import Store
-from gblend.storage.wrong_colors import OF_WRONG_COLORS_KEY, RGB_FILE, WRONG_COLORS_KEY, listed_rows
+from gblend.storage.wrong_colors import (
+    RGB_FILE,
+    WRONG_COLORS_KEY,
+    listed_rows,
+    with_old_embeddings,
+)
 
 SAME_COLUMNS = ["clip_id", "height", "width", "pts_s"]
 """If these differ from the stored clip's, the source is another video now."""
@@ -31,7 +36,7 @@ def repair_colors(name: str, found_rows: Sequence[int], config: PreprocessConfig
     wrong_rows = list(found_rows) if listed is None else listed
     if not wrong_rows:
         return
-    stored = read_shard_table(store, name, RGB_FILE)
+    stored = read_shard_table(store, name, RGB_FILE, done)
     repaired = _decode_again(store, name, stored, wrong_rows, config)
     done = replace(done, specs={**done.specs, WRONG_COLORS_KEY: {"rows": wrong_rows}})
     if not repaired and not is_being_repaired(done):
@@ -67,15 +72,11 @@ def _decode_again(
 def _during_repair(done: ShardDone) -> ShardDone:
     """Return a ``done.json`` that holds for both the old and the new ``rgb.arrow``, and marks the embeddings as old.
 
-    With the old size, a kill just after the new file has appeared would leave a shard that counts as unfinished. The
-    next job would decode all its clips again, and lose those whose sources are gone.
+    With the old size, a kill just after the new file has appeared would leave a file that counts as damaged. The next
+    job would need the sources of all its clips.
     """
     return replace(
-        done,
+        with_old_embeddings(done),
         sizes={file: size for file, size in done.sizes.items() if file != RGB_FILE},
         checksums={file: sha256 for file, sha256 in done.checksums.items() if file != RGB_FILE},
-        specs={
-            modality: {**spec, OF_WRONG_COLORS_KEY: True} if "source" in spec else spec
-            for modality, spec in done.specs.items()
-        },
     )

@@ -11,7 +11,7 @@ import tempfile
 from collections.abc import Mapping, Sequence
 from contextlib import ExitStack
 from dataclasses import dataclass, replace
-from functools import cache
+from functools import cache, cached_property
 from typing import Any
 
 import numpy as np
@@ -40,7 +40,7 @@ from gblend.schemas.task import decode_tasks
 from gblend.storage.dataset_files import find_done, read_shard_table, require_done
 from gblend.storage.files import Store
 from gblend.storage.scratch import process_scratch
-from gblend.storage.shard_files import ShardFiles
+from gblend.storage.shard_files import ClipFile, ShardFiles
 from gblend.storage.tensor_specs import with_summary
 from gblend.storage.upgrades import notes_by_row
 from gblend.storage.wrong_colors import listed_rows
@@ -52,13 +52,23 @@ class _Source:
     """A finished shard to copy from."""
 
     def __init__(self, data: str, shard: FinishedShard) -> None:
-        self.done, self.name, self.ledger = shard.done, shard.name, shard.ledger
+        self.done, self.name, self.ledger, self.lost = shard.done, shard.name, shard.ledger, shard.lost
         self.files = ShardFiles.by_checked_ranges(data)
-        self.clips = read_shard_table(Store(data), shard.name, CLIPS_FILE)
         self.rows = shard.ledger["row"].fill_null(NO_ROW).to_numpy()
         """Row in the files, for each row of the ledger."""
-        self.open = cache(lambda name: self.files.open_clips(self.name, feature_file(name)))
+        self.open = cache(self._open)
         self.table = cache(lambda name: self.files.read_table(self.name, feature_file(name)))
+
+    def _open(self, name: str) -> ClipFile:
+        file = self.files.open_clips(self.name, feature_file(name))
+        if isinstance(file, pa.RecordBatchFileReader):  # It has no index. The copy would give damaged bytes a checksum.
+            self.files.require_intact(self.name, feature_file(name))
+        return file
+
+    @cached_property
+    def clips(self) -> pa.Table:
+        """Contents of ``clips.arrow``."""
+        return read_shard_table(Store(self.files.data), self.name, CLIPS_FILE, self.done)
 
     @property
     def modalities(self) -> list[str]:
@@ -108,7 +118,8 @@ def copy_shard(name: str, rows: pa.Table, copy: ShardCopy, config: PreprocessCon
     if done is not None and done.specs.get(COPY_KEY, {}).get("key") == copy.key:
         return
     delete_shard(store, name)
-    old = _Source(config.out, read_ledgers(store, {copy.source: require_done(store, copy.source)})[copy.source])
+    source = read_ledgers(store, {copy.source: require_done(store, copy.source)})[copy.source]
+    old = _Source(config.out, replace(source, lost=frozenset(copy.lost)))
     rows = _with_unused_rows(rows, old, copy)
     with ExitStack() as stack:
         new = None
@@ -185,12 +196,16 @@ def _join_outcomes(
     copy: ShardCopy, old: _Source, new: _Source | None
 ) -> tuple[list[EncodedClip | ClipFailure], list[_Clip]]:
     """Return what becomes of each row of the new ledger, and where the stored clips come from."""
-    of_old, of_new = old.outcomes(), [] if new is None else new.outcomes()
+    of_old = old.outcomes() if len(copy.decoded) < len(copy.rows) else []
+    of_new = [] if new is None else new.outcomes()
     decoded, outdated = {at: number for number, at in enumerate(copy.decoded)}, set(copy.outdated)
     outcomes, clips = [], []
     for at in copy.rows:
         outcomes.append(of_new[decoded[at]] if at in decoded else of_old[at])
-        if isinstance(outcomes[-1], ClipFailure):
+        if isinstance(failure := outcomes[-1], ClipFailure):
+            if at in decoded and at not in outdated and old.rows[at] != NO_ROW and copy.lost:
+                clip_id = old.ledger["clip_id"][at].as_py()
+                raise LostClipError.of(clip_id, old.name, f"{failure.reason}: {failure.message}")
             continue
         clip = _Clip(old_row=int(old.rows[at]))
         if new is not None and at in decoded:
@@ -207,7 +222,10 @@ def _compared(clip: _Clip, old: _Source, new: _Source, *, is_outdated: bool) -> 
     alike = {
         name for name in names if name not in STORED_MODALITIES or old.done.specs.get(name) == new.done.specs.get(name)
     }
-    changed = {name for name in alike if old.values(name, clip.old_row) != new.values(name, clip.new_row)}
+    lost = {name for name in alike if feature_file(name) in old.lost}
+    changed = {name for name in alike - lost if old.values(name, clip.old_row) != new.values(name, clip.new_row)}
+    if is_outdated:  # Otherwise the same file and the same settings give the same values.
+        changed |= lost
     is_replaced = is_outdated and bool(changed or not alike)
     return replace(clip, changed=frozenset(changed | (names - alike)), is_replaced=is_replaced)
 
@@ -243,7 +261,7 @@ def _features(name: str, clips: Sequence[_Clip], clip_ids: Any, old: _Source, ne
     """Return a modality of a dataset of features; None if no clip of the new shard has it."""
     parts: list[tuple[_Source, dict[int, int]]] = []
     for source, is_copied in ((old, True), (new, False)):
-        if source is not None and name in source.modalities:
+        if source is not None and name in source.modalities and feature_file(name) not in source.lost:
             has = source.table(name)[f"has_{name}"].to_numpy()
             own = {
                 at: c.old_row if is_copied else c.new_row

@@ -4,8 +4,9 @@ A finished shard stays if it was made with the same settings. It may hold clips 
 other annotations than the manifest: the dataset has its annotations beside the shards. While ``dataset.json`` exists, a
 job only adds modalities to the shards that it names. New clips, and failed clips that may succeed now, go to additional
 shards, and a shard with changed or erased clips is replaced by a copy (`gblend.pipelines.shards.plan_copies`). So the
-dataset stays readable until ``dataset.json`` is replaced. The only file that is replaced before that is ``rgb.arrow``
-of a shard with wrong colors (`gblend.pipelines.shards.color_repair`).
+dataset stays readable until ``dataset.json`` is replaced. The only files that are replaced before that are missing or
+damaged ones (`gblend.pipelines.shards.plan_restoring`), and ``rgb.arrow`` of a shard with wrong colors
+(`gblend.pipelines.shards.color_repair`).
 
 Shards with other settings are made again in their place, so that a dataset does not need its space twice, unless they
 have added modalities to keep. ``dataset.json`` is removed before that.
@@ -26,7 +27,7 @@ from jaxtyping import Bool, Int
 from gblend.errors import InputError
 from gblend.pipelines.manifest import CheckedManifest
 from gblend.pipelines.settings import PreprocessConfig
-from gblend.pipelines.shards.changed_media import ComparedMedia, compare_media, files_of
+from gblend.pipelines.shards.changed_media import ComparedMedia, compare_media
 from gblend.pipelines.shards.cold_storage import require_restored
 from gblend.pipelines.shards.color_repair import is_being_repaired
 from gblend.pipelines.shards.finished_shards import (
@@ -42,19 +43,28 @@ from gblend.pipelines.shards.finished_shards import (
     is_stored,
     is_whole,
     match_clips,
-    read_ledgers,
     stored_modalities,
 )
-from gblend.pipelines.shards.plan import ShardPlan, is_shard_name, place_of, plan_shards, shard_index
+from gblend.pipelines.shards.found_shards import FoundShards, find_shards
+from gblend.pipelines.shards.lost_documents import annotations_of, files_to_write, read_shards, with_lost_documents
+from gblend.pipelines.shards.plan import ShardPlan, place_of, plan_shards, shard_index
 from gblend.pipelines.shards.plan_copies import plan_copies
+from gblend.pipelines.shards.plan_restoring import (
+    Sources,
+    clips_of_lost_shards,
+    require_copyable,
+    require_replacements,
+    require_sources_of_lost,
+    with_restoring,
+)
 from gblend.schemas.features import FeatureSpec
 from gblend.schemas.indexes import DATASET_INDEX_FILE
-from gblend.schemas.layout import DATASET_FILE, DONE_FILE, DatasetInfo, ShardDone
-from gblend.schemas.shard_specs import COPY_KEY, added_modalities
+from gblend.schemas.layout import CLIPS_FILE, DATASET_FILE, DONE_FILE, DatasetInfo, ShardDone
+from gblend.schemas.shard_specs import added_modalities
 from gblend.schemas.tables import AUDIO_URI, FRAME_RATE, SPLITS
-from gblend.storage.dataset_files import find_dataset_info, find_done
+from gblend.storage.dataset_files import find_dataset_info
 from gblend.storage.files import Store
-from gblend.storage.wrong_colors import find_wrong_rows, has_h264, listed_rows
+from gblend.storage.wrong_colors import RGB_FILE, find_wrong_rows, has_h264, listed_rows
 
 
 class ChangedDatasetError(InputError):
@@ -87,6 +97,10 @@ class DatasetPlan:
     """Every shard of the dataset after the job, in order."""
     unused: list[str]
     """Shards that the dataset will not need. They are removed after the job."""
+    found: FoundShards
+    """The shard directories before the job."""
+    documents: Mapping[str, bytes] = field(default_factory=dict)
+    """Lost files that were made again without a source, by name. The job writes them first."""
     media: ComparedMedia = field(default_factory=ComparedMedia)
     outdated_files: tuple[str, ...] = ()
     """Files that have changed since their clips were made. The job makes these clips again if ``config.on_change`` is
@@ -122,7 +136,8 @@ def plan_dataset(manifest: CheckedManifest, config: PreprocessConfig, *, has_med
     store = Store(config.out)
     info = find_dataset_info(store.url)
     named = {shard.name for shard in info.shards} if info is not None else set[str]()
-    present, documents, unpublished = _find_shards(store, named)
+    found = find_shards(store, info)
+    documents = _in_order_of_use(with_lost_documents(store, info, found), found.published)
     features = adopt_format(config.features, documents.values())
     if config.on_change == "redo" and not features.rules.is_kept_by_redo:
         features = config.features
@@ -133,7 +148,7 @@ def plan_dataset(manifest: CheckedManifest, config: PreprocessConfig, *, has_med
     if conflicts and config.on_change == "refuse":
         hint = "repeat the settings it was made with, write to another directory, or replace it with --on-change redo"
         raise _made_otherwise(config, "with other settings", conflicts, hint)
-    stored = read_ledgers(store, documents)
+    stored = read_shards(store, info, documents)
     media = compare_media(store, manifest, config, stored) if has_media else ComparedMedia()
     finished = {name: shard for name, shard in stored.items() if name not in conflicts or added_modalities(shard.done)}
 
@@ -147,15 +162,26 @@ def plan_dataset(manifest: CheckedManifest, config: PreprocessConfig, *, has_med
 
     with ThreadPoolExecutor(THREADS) as pool:  # Some of their files are read for that.
         retries = dict(zip(finished, pool.map(to_retry, finished.values()), strict=True))
-    matched = match_clips(store, manifest, stored)
+    matched = match_clips(store, manifest, stored, partial(annotations_of, store, info))
+    sources, former_names = Sources(manifest, config, media, has_media=has_media), found.former_names
 
     def plan_around(names: Collection[str]) -> tuple[list[ShardPlan], list[ShardPlan]]:
         shards = {name: shard for name, shard in finished.items() if name in names}
-        return _plan_around(manifest, config, features, shards, choose_rows(shards, matched, retries))
+        positions = choose_rows(shards, matched, retries)
+        return _plan_around(manifest, config, features, shards, positions, former_names=former_names)
+
+    def is_resumed(plan: ShardPlan) -> bool:
+        """Whether a stopped job has finished this shard, and nothing is lost if it is made again for failed clips."""
+        shard = finished[plan.name]
+        if not is_made_of(shard, manifest, plan.positions):
+            return False
+        if not retries[plan.name].any():
+            return True
+        return not (added_modalities(shard.done) or sources.gone(plan.positions[is_stored(shard.ledger)]))
 
     held, plans = plan_around(named)
     current = finished.keys() - conflicts.keys() - media.outdated.keys()
-    resumed = {p.name for p in plans if p.name in current and is_made_of(finished[p.name], manifest, p.positions)}
+    resumed = {p.name for p in plans if p.name in current and is_resumed(p)}
     if {name for name, shard in finished.items() if shard.done.clips} - named - resumed:
         # The manifest has changed since a job was stopped. Its shards are as good as those of a finished dataset.
         held, plans = plan_around(finished)
@@ -175,15 +201,19 @@ def plan_dataset(manifest: CheckedManifest, config: PreprocessConfig, *, has_med
             repeats = as_it_is.work == "keep" and retries[plan.name].any()
             shards.append(replace(plan, work="repeat") if repeats else as_it_is)
         else:
-            is_outdated = plan.name in media.outdated or plan.name in unpublished
+            is_outdated = plan.name in media.outdated or plan.name in found.unpublished
             shards.append(replace(plan, work="repeat") if is_outdated else plan)
+    shards = [with_restoring(plan, config) for plan in shards]
     if has_h264(features):
         examined = set[str]() if info is None or info.wrong_color_clips is None else named
         with ThreadPoolExecutor(THREADS) as pool:
             shards = list(
                 pool.map(lambda plan: _with_repair(store, plan, features, is_examined=plan.name in examined), shards)
             )
-    shards = plan_copies(shards, manifest, replace(config, features=features), media, taken=documents)
+    shards = plan_copies(shards, manifest, replace(config, features=features), media, taken={*documents, *former_names})
+    require_copyable(shards, config)
+    if not keeps_unused:
+        require_replacements(store, shards, found)
     if info is not None and info.partial_columns and any(plan.copy is not None for plan in shards):
         raise InputError(
             f"`gblend column --name {info.partial_columns[0]}` was stopped on {config.out}; repeat that command first"
@@ -191,8 +221,10 @@ def plan_dataset(manifest: CheckedManifest, config: PreprocessConfig, *, has_med
     to_decode = np.concatenate(
         [np.zeros(0, np.int64), *(plan.positions_to_decode for plan in shards if plan.work != "repair")]
     )
-    if config.on_change == "redo" and features.modalities:
-        _require_files(manifest, config, media, to_decode, stored=stored, matched=matched)
+    lost_shards = clips_of_lost_shards(store, manifest, info, found, finished=stored, to_decode=to_decode)
+    require_sources_of_lost(shards, manifest, config, sources, lost_shards=lost_shards)
+    if config.on_change == "redo" and (features.modalities or conflicts):
+        _require_files(config, sources, to_decode, stored=stored, matched=matched)
     if media.cold:
         uris, allowed = manifest.table["uri"].take(to_decode).to_pylist(), config.max_error_rate * len(manifest.table)
         require_restored(config.media, uris, cold=media.cold, allowed=allowed)
@@ -204,7 +236,9 @@ def plan_dataset(manifest: CheckedManifest, config: PreprocessConfig, *, has_med
         features=features,
         info=info,
         shards=sorted(shards, key=lambda plan: (SPLITS.index(plan.split), *_sort_key(plan))),
-        unused=[name for name in present if name not in planned],
+        unused=[name for name in found.present if name not in planned and not (keeps_unused and name in found.former)],
+        found=found,
+        documents=files_to_write(found, {p.finished.name: stored[p.finished.name] for p in shards if p.finished}),
         media=media,
         outdated_files=outdated_files,
         removed_clips=removed_clips,
@@ -213,35 +247,16 @@ def plan_dataset(manifest: CheckedManifest, config: PreprocessConfig, *, has_med
 
 def finished_documents(out: str) -> list[ShardDone]:
     """Return ``done.json`` of the finished shards in a directory, also if their job was killed."""
-    return [*_find_shards(Store(out), ())[1].values()]
+    return [*find_shards(Store(out), find_dataset_info(out)).finished.values()]
 
 
-def _find_shards(store: Store, named: Collection[str]) -> tuple[list[str], dict[str, ShardDone], set[str]]:
-    """Return the directories of all shards, ``done.json`` of the finished ones, and the copies that are unpublished.
+def _in_order_of_use(documents: Mapping[str, ShardDone], published: Collection[str]) -> dict[str, ShardDone]:
+    """Sort shards for `choose_rows`. The published ones come first, so that they keep their clips."""
 
-    Such a copy may lack what its source has got since, so it does not count as finished. The shards that
-    ``dataset.json`` names come first, so that they keep their clips if a killed job has left their sources.
-    """
-    # The directories are listed, because a killed run has written no dataset.json.
-    present = [f"{split}/{name}" for split in SPLITS for name in store.directories(split)]
-    present = [name for name in present if is_shard_name(name)]
-    with ThreadPoolExecutor(THREADS) as pool:
-        found = dict(zip(present, pool.map(lambda name: find_done(store, name), present), strict=True))
-    documents = {name: done for name, done in found.items() if done is not None}
-    copies = {name for name, done in documents.items() if COPY_KEY in done.specs and name not in named}
-    # Copies from another dataset, or whose source is gone, are shards like any other.
-    sources = {documents[name].manifest for name in named if name in documents}
-    unpublished = {name for name in copies if documents[name].specs[COPY_KEY]["replaces"] in sources}
-    order = sorted(
-        documents.keys() - unpublished,
-        key=lambda name: (
-            name not in named,
-            SPLITS.index(name.partition("/")[0]),
-            place_of(name, documents[name]),
-            name,
-        ),
-    )
-    return present, {name: documents[name] for name in order}, unpublished
+    def key(name: str) -> tuple[bool, int, int, str]:
+        return name not in published, SPLITS.index(name.partition("/")[0]), place_of(name, documents[name]), name
+
+    return {name: documents[name] for name in sorted(documents, key=key)}
 
 
 def _sort_key(plan: ShardPlan) -> tuple[int, int]:
@@ -299,21 +314,20 @@ def _require_some_clip(manifest: CheckedManifest, config: PreprocessConfig, held
 
 
 def _require_files(
-    manifest: CheckedManifest,
     config: PreprocessConfig,
-    media: ComparedMedia,
+    sources: Sources,
     to_decode: Int[np.ndarray, " clips"],
     *,
     stored: Mapping[str, FinishedShard],
     matched: Mapping[str, np.ndarray],
 ) -> None:
-    """Refuse to decode a stored clip again whose file is gone. A web server does not tell that."""
-    if not len(to_decode) or not stored or Store(config.videos).is_web:
+    """Refuse to decode a stored clip again whose file is gone."""
+    if not len(to_decode) or not stored:
         return
     lost = np.intersect1d(
         to_decode, np.concatenate([matched[name][is_stored(shard.ledger)] for name, shard in stored.items()])
     )
-    if gone := [uri for uri in files_of(manifest.table.take(lost)) if uri not in media.digests]:
+    if gone := sources.gone(lost):
         raise ChangedDatasetError(
             f"{config.out} has clips that must be decoded again, and {len(gone)} of their files cannot be read, such "
             f"as {gone[0]}",
@@ -327,13 +341,16 @@ def _plan_around(
     features: FeatureSpec,
     finished: Mapping[str, FinishedShard],
     positions: Mapping[str, Int[np.ndarray, " _"]],
+    *,
+    former_names: Collection[str],
 ) -> tuple[list[ShardPlan], list[ShardPlan]]:
     """Return these finished shards, and the shards to write for the clips that they do not hold."""
     held, is_held = [], np.zeros(manifest.table.num_rows, dtype=bool)
     for name, shard in finished.items():
         held.append(_plan_finished(shard, positions[name], features))
         is_held[positions[name][positions[name] >= 0]] = True
-    return held, plan_shards(manifest, clips_per_shard=config.clips_per_shard, held=is_held, taken=finished)
+    taken = {*finished, *former_names}
+    return held, plan_shards(manifest, clips_per_shard=config.clips_per_shard, held=is_held, taken=taken)
 
 
 def _plan_finished(shard: FinishedShard, positions: Int[np.ndarray, " rows"], features: FeatureSpec) -> ShardPlan:
@@ -354,6 +371,8 @@ def _with_repair(store: Store, plan: ShardPlan, features: FeatureSpec, *, is_exa
     ``is_examined`` tells that an earlier job has looked at the shard, so that its ``done.json`` lists such clips.
     """
     if plan.finished is None or find_differences(plan.finished.done, features):
+        return plan
+    if plan.finished.lost & {RGB_FILE, CLIPS_FILE}:
         return plan
     done = plan.finished.done
     listed = listed_rows(done)

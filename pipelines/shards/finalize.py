@@ -20,15 +20,16 @@ from gblend.pipelines.shards.dataset_index import index_of_shards
 from gblend.pipelines.shards.dataset_plan import DatasetPlan
 from gblend.pipelines.shards.erase import erase_leftovers
 from gblend.pipelines.shards.finished_shards import FinishedShard, is_made_of
+from gblend.pipelines.shards.found_shards import former_note
 from gblend.pipelines.shards.plan import ShardPlan
-from gblend.pipelines.shards.shard_writer import delete_shard, make_ledger
+from gblend.pipelines.shards.plan_restoring import files_left_lost, lost_file_notes
+from gblend.pipelines.shards.shard_writer import COPY_NOTE, delete_shard, make_ledger
 from gblend.pipelines.shards.tensors import (
     add_missing_files,
     columns_of,
     kept_columns,
     unchanged_columns,
 )
-from gblend.schemas.clip_notes import ClipNote
 from gblend.schemas.indexes import DATASET_INDEX_FILE
 from gblend.schemas.layout import (
     ANNOTATIONS,
@@ -53,16 +54,20 @@ from gblend.schemas.tables import (
     pc,
 )
 from gblend.schemas.tensor import MOST_STEPS, TensorSpec
-from gblend.storage.dataset_files import read_shard_table
+from gblend.storage.dataset_files import DamagedFileError, read_shard_table
+from gblend.storage.files import Store
 from gblend.storage.rows_in_use import UsedRows, rows_in_use, rows_of_ledger
-from gblend.storage.tensor_specs import is_shortened, specs_of, summarize_used, tensor_names
+from gblend.storage.tensor_specs import (
+    is_shortened,
+    specs_of,
+    summarize_all,
+    summarize_intact,
+    tensor_names,
+)
 from gblend.storage.upgrades import notes_by_row, with_notes
 from gblend.storage.wrong_colors import has_h264, listed_rows
 
 logger = logging.getLogger(__name__)
-
-COPY = ClipNote(what="the file is a copy of another")
-"""Note on clips whose file has the same contents as that of another clip."""
 
 
 class TooManyFailuresError(JobError, RuntimeError):
@@ -123,7 +128,7 @@ def finalize_dataset(dataset_plan: DatasetPlan, tally: Tally, *, wall_s: float) 
     done = {name: shard.done for name, shard in tally.finished.items()}
     used = rows_of_ledger(ledger)
     done = {plan.name: done[plan.name] for plan in plans}  # Moments are joined in this order.
-    of_files, long_steps = _describe_tensors(dataset_plan, done, used)
+    of_files, long_steps, are_in_use = _describe_tensors(dataset_plan, done, used)
     for name, steps in long_steps.items():
         shortened = (
             f"averaged to {MOST_STEPS}; to keep all steps, cut the clips shorter, or join neighbouring steps into one "
@@ -134,7 +139,7 @@ def finalize_dataset(dataset_plan: DatasetPlan, tally: Tally, *, wall_s: float) 
         logger.warning(f"note: {name} has up to {steps} steps, and models see every clip {shortened}")
     added, incomplete = unchanged_columns(done, dataset_plan.info)
     done = add_missing_files(store, done, {**of_files, **added})
-    columns = {**of_files, **kept_columns(store, done)}
+    columns = {**of_files, **kept_columns(done)}
     annotations = b""
     if features.rules.always_stores_annotations or not _is_told_by_shards(dataset_plan, tally):
         annotations = _to_parquet(_join_annotations(manifest, ledger))
@@ -147,7 +152,7 @@ def finalize_dataset(dataset_plan: DatasetPlan, tally: Tally, *, wall_s: float) 
         present=_count_present(dataset_plan, done, tuple(columns)),
         versions=_library_versions(done.values()),
         columns=columns,
-        columns_in_use=bool(of_files),
+        columns_in_use=bool(of_files) and are_in_use,
         partial_columns=dataset_plan.info.partial_columns if dataset_plan.info else (),
         # Other contents have another name, so no table is replaced.
         annotations=f"{ANNOTATIONS}{hashlib.sha256(annotations).hexdigest()[:16]}.parquet" if annotations else "",
@@ -168,6 +173,12 @@ def finalize_dataset(dataset_plan: DatasetPlan, tally: Tally, *, wall_s: float) 
     )
     if features.modalities and (warning := length_warning(store, manifest, ledger)):
         logger.warning(f"preprocess: warning: {warning}")
+    notes = lost_file_notes(config.out, files_left_lost(plans))
+    if former := [name for name in dataset_plan.found.former if name not in dataset_plan.unused and name not in done]:
+        notes.append(former_note(former))
+    for note in notes:
+        logger.warning(f"note: {note}")
+    with_documents = {name.rpartition("/")[0] for name in dataset_plan.documents}
     return PreprocessSummary(
         out=config.out,
         ok=tally.status["ok"],
@@ -179,7 +190,7 @@ def finalize_dataset(dataset_plan: DatasetPlan, tally: Tally, *, wall_s: float) 
         lost_columns=tuple(sorted(((columns_of(done) | former_columns) - set(columns)) | set(incomplete))),
         incomplete_columns=incomplete,
         shards=len(plans),
-        kept_shards=len(plans) - len(dataset_plan.todo),
+        kept_shards=sum(plan.stays and plan.name not in with_documents for plan in plans),
         wall_s=wall_s,
     )
 
@@ -233,19 +244,23 @@ def _count_clips(dataset_plan: DatasetPlan, tally: Tally, ledger: pa.Table) -> d
 
 def _describe_tensors(
     dataset_plan: DatasetPlan, done: Mapping[str, ShardDone], used: Mapping[str, UsedRows]
-) -> tuple[dict[str, TensorSpec], dict[str, int]]:
-    """Return the specs of embeddings and features, and the steps of those that are longer than models read."""
+) -> tuple[dict[str, TensorSpec], dict[str, int], bool]:
+    """Return the specs of embeddings and features, and the steps of those that are longer than models read.
+
+    The last result tells whether all are described for the clips in use. One with a damaged file may not be.
+    """
     old, data = dataset_plan.info, dataset_plan.store.url
     stored, names = {} if old is None else old.columns, tensor_names(done, old)
     kept = {}
     if old is not None and old.columns_in_use and not dataset_plan.todo and rows_in_use(data, old) == used:
         # Shards with removed clips would be read. The note on long sequences needs their steps, though.
         kept = {name: stored[name] for name in names if name in stored and not is_shortened(stored[name])}
-    summaries = summarize_used(data, done, used, [name for name in names if name not in kept])
+    summaries, damaged = summarize_intact(data, done, used, [name for name in names if name not in kept])
+    kept |= {name: stored[name] for name in damaged if name in stored}
+    summaries |= {name: of for name in damaged if name not in stored and (of := summarize_all(done, name)).steps}
     specs = dict(sorted((kept | specs_of(summaries, stored)).items()))
-    return specs, {
-        name: of.steps for name, of in summaries.items() if is_shortened(specs[name]) and of.steps > MOST_STEPS
-    }
+    steps = {name: of.steps for name, of in summaries.items() if is_shortened(specs[name]) and of.steps > MOST_STEPS}
+    return specs, steps, not damaged
 
 
 def _join_annotations(manifest: CheckedManifest, ledger: pa.Table) -> pa.Table:
@@ -267,7 +282,7 @@ def _to_parquet(table: pa.Table) -> bytes:
 
 
 def _note_copies(ledger: pa.Table, dataset_plan: DatasetPlan) -> pa.Table:
-    """Add `COPY` to the messages of stored clips."""
+    """Add `COPY_NOTE` to the messages of stored clips."""
     media = dataset_plan.config.media
     stored = pc.unique(ledger["uri"].filter(pc.equal(ledger["status"], "ok")))
     copies = media.find_copies((media.entry(uri.as_py()) for uri in stored), checksums=dataset_plan.media.checksums)
@@ -275,8 +290,8 @@ def _note_copies(ledger: pa.Table, dataset_plan: DatasetPlan) -> pa.Table:
         return ledger
     is_copy = pc.is_in(ledger["uri"], value_set=pa.array(sorted({*copies, *copies.values()}), pa.string()))
     is_copy, notes = pc.and_(is_copy, pc.equal(ledger["status"], "ok")), notes_by_row(ledger)
-    notes |= {row: (*notes.get(row, ()), COPY) for row in np.flatnonzero(is_copy.to_numpy()).tolist()}
-    noted = pc.binary_join_element_wise(ledger["message"], str(COPY), "; ", null_handling="skip")
+    notes |= {row: (*notes.get(row, ()), COPY_NOTE) for row in np.flatnonzero(is_copy.to_numpy()).tolist()}
+    noted = pc.binary_join_element_wise(ledger["message"], str(COPY_NOTE), "; ", null_handling="skip")
     return with_notes(_with_column(ledger, "message", pc.if_else(is_copy, noted, ledger["message"])), notes)
 
 
@@ -293,16 +308,26 @@ def _count_present(
             for name in names:
                 present[plan.split][name] += done[plan.name].present[name]
             continue
-        stored = pc.equal(read_shard_table(store, plan.name, SHARD_LEDGER_FILE)["status"], "ok").to_numpy()
-        clips = read_shard_table(store, plan.name, CLIPS_FILE)
+        stored = pc.equal(
+            read_shard_table(store, plan.name, SHARD_LEDGER_FILE, done[plan.name])["status"], "ok"
+        ).to_numpy()
+        clips = read_shard_table(store, plan.name, CLIPS_FILE, done[plan.name])
         masks = {name: np.array(has_modality(clips, name, features), dtype=bool) for name in features.modalities}
-        masks |= {
-            name: read_shard_table(store, plan.name, feature_file(name))[f"has_{name}"].to_numpy() for name in columns
-        }
+        masks |= {name: _has_tensor(store, plan.name, done[plan.name], name) for name in columns}
         for name, has in masks.items():
             for index in splits[plan.positions[stored]][used[stored] & has]:
                 present[SPLITS[index]][name] += 1
     return present
+
+
+def _has_tensor(store: Store, shard: str, done: ShardDone, name: str) -> np.ndarray:
+    """Return which rows have a tensor. Those of a damaged file count as none, so that readers look for themselves."""
+    if done.present[name] in (0, done.clips):
+        return np.full(done.clips, done.present[name] > 0)
+    try:
+        return read_shard_table(store, shard, feature_file(name), done)[f"has_{name}"].to_numpy()
+    except DamagedFileError:  # A job that reads the modality reports it.
+        return np.zeros(done.clips, dtype=bool)
 
 
 def _count_wrong_colors(done: Mapping[str, ShardDone], used: Mapping[str, UsedRows]) -> int:
@@ -327,6 +352,7 @@ def _publish(dataset_plan: DatasetPlan, info: DatasetInfo, *, annotations: bytes
     old, store = dataset_plan.info, dataset_plan.store
     if annotations:
         store.write(info.annotations, annotations)
+    dataset_plan.found.list_former(store, kept={shard.name for shard in info.shards})
     store.write(DATASET_INDEX_FILE, index)
     documents = [(LEDGER_FILE, ledger), (DATASET_FILE, info.dumps().encode())]
     for name, data in documents if old is None or old.annotations else reversed(documents):

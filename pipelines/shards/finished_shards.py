@@ -67,6 +67,10 @@ class FinishedShard:
     done: ShardDone
     ledger: pa.Table
     """A row for each of the shard's manifest rows, with the outcome of the clip."""
+    lost: frozenset[str] = frozenset()
+    """Its missing and damaged files, as far as the plan of a job has found them."""
+    new_ledger: bytes = b""
+    """The file of a ledger that was made again, and is yet to be written."""
 
 
 def rows_hash(rows: pa.Table) -> str:
@@ -140,18 +144,31 @@ def find_differences(done: ShardDone, features: FeatureSpec) -> list[str]:
 
 
 def match_clips(
-    store: Store, manifest: CheckedManifest, finished: Mapping[str, FinishedShard]
+    store: Store,
+    manifest: CheckedManifest,
+    finished: Mapping[str, FinishedShard],
+    annotations_of: Callable[[str], pa.Table | None],
 ) -> dict[str, Int[np.ndarray, " rows"]]:
-    """Return for each of these shards the manifest row of each row of its ledger; -1 if the manifest lacks the clip."""
+    """Return for each of these shards the manifest row of each row of its ledger; -1 if the manifest lacks the clip.
+
+    ``annotations_of`` returns those of a shard's clips in use, which tell their spans if it has lost ``clips.arrow``.
+    """
     if not finished:
         return {}
     shards, ends = [*finished.values()], np.cumsum([shard.ledger.num_rows for shard in finished.values()])
     clip_ids = pa.concat_arrays([chunk for shard in shards for chunk in shard.ledger["clip_id"].chunks])
     rows = pc.fill_null(pc.index_in(clip_ids, value_set=manifest.table["clip_id"].combine_chunks()), -1)
     by_shard = np.split(rows.to_numpy().astype(np.int64), ends[:-1])
+
+    def match(shard: FinishedShard, positions: np.ndarray) -> np.ndarray:
+        if is_made_of(shard, manifest, positions):
+            return positions
+        if CLIPS_FILE in shard.lost:
+            return _annotated_clips(manifest, shard, positions, annotations_of(shard.name))
+        return _same_clips(store, manifest, shard, positions)
+
     with ThreadPoolExecutor(THREADS) as pool:
-        matched = pool.map(lambda shard, of_shard: _same_clips(store, manifest, shard, of_shard), shards, by_shard)
-        return dict(zip(finished, matched, strict=True))
+        return dict(zip(finished, pool.map(match, shards, by_shard), strict=True))
 
 
 def choose_rows(
@@ -180,11 +197,9 @@ def _same_clips(
     store: Store, manifest: CheckedManifest, shard: FinishedShard, positions: np.ndarray
 ) -> Int[np.ndarray, " rows"]:
     """Return the manifest row of each row of a shard's ledger; -1 for clips whose file or span has changed."""
-    if is_made_of(shard, manifest, positions):
-        return positions
     ledger = shard.ledger
     rows = manifest.table.take(pa.array(np.maximum(positions, 0)))
-    stored = iter(read_shard_table(store, shard.name, CLIPS_FILE).to_pylist())
+    stored = iter(read_shard_table(store, shard.name, CLIPS_FILE, shard.done).to_pylist())
     same = []
     for row, status, uri in zip(rows.to_pylist(), ledger["status"].to_pylist(), ledger["uri"].to_pylist(), strict=True):
         span = {"start_s": row["start_s"], "end_s": row["end_s"]}
@@ -192,6 +207,19 @@ def _same_clips(
         failed_alike = row["clip_id"] == make_clip_id(uri, **span) and row.get(FRAME_RATE) is None
         is_same = _is_stored_as(next(stored), row) if status == "ok" else failed_alike
         same.append(is_same and row["uri"] == uri)
+    return np.where(same, positions, -1)
+
+
+def _annotated_clips(
+    manifest: CheckedManifest, shard: FinishedShard, positions: np.ndarray, annotations: pa.Table | None
+) -> Int[np.ndarray, " rows"]:
+    """Return `_same_clips` as far as the annotations of the dataset tell. Other clips are decoded as new ones."""
+    stored = {} if annotations is None else {row["ledger.row"]: row for row in annotations.to_pylist()}
+    rows, same = manifest.table.take(pa.array(np.maximum(positions, 0))).to_pylist(), []
+    for row, at in zip(rows, shard.ledger["row"].to_pylist(), strict=True):
+        names = ("clip_id", "uri", "start_s", "end_s")
+        is_same = at in stored and all(stored[at][name] == row[name] for name in names)
+        same.append(is_same and all(stored[at].get(c.name) == row.get(c.name) for of in SOURCE_COLUMNS for c in of))
     return np.where(same, positions, -1)
 
 
@@ -212,12 +240,11 @@ def is_made_of(shard: FinishedShard, manifest: CheckedManifest, positions: Int[n
 
 def read_ledgers(store: Store, documents: Mapping[str, ShardDone]) -> dict[str, FinishedShard]:
     """Return finished shards by name, given their ``done.json``, after reading their ledgers."""
-    with ThreadPoolExecutor(THREADS) as pool:
-        ledgers = pool.map(lambda name: read_shard_table(store, name, SHARD_LEDGER_FILE), documents)
-        return {
-            name: FinishedShard(name=name, done=done, ledger=_in_directory(ledger, name))
-            for (name, done), ledger in zip(documents.items(), ledgers, strict=True)
-        }
+    shards = {}
+    for name, done in documents.items():
+        ledger = read_shard_table(store, name, SHARD_LEDGER_FILE, done)
+        shards[name] = FinishedShard(name=name, done=done, ledger=_in_directory(ledger, name))
+    return shards
 
 
 def _in_directory(ledger: pa.Table, name: str) -> pa.Table:
@@ -316,9 +343,14 @@ def changed_files(
 def _made_s(store: Store, shard: str) -> float:
     """Return when a shard was made, in seconds since 1970. Its ledger is written only with the clips."""
     ledger = f"{shard}/{SHARD_LEDGER_FILE}"
-    if store.is_local:
-        return os.stat(store.path(ledger)).st_mtime
-    return store.request(ledger, lambda fs, path: fs.modified(path)).timestamp() + 1  # Stores round down to seconds.
+    try:
+        if store.is_local:
+            return os.stat(store.path(ledger)).st_mtime
+        return (
+            store.request(ledger, lambda fs, path: fs.modified(path)).timestamp() + 1
+        )  # Stores round down to seconds.
+    except FileNotFoundError:  # The job is about to write it again.
+        return np.inf
 
 
 def _changed_s(path: str, contents: bool) -> float:
@@ -346,8 +378,9 @@ def _lacks_modality(store: Store, shard: FinishedShard) -> Bool[np.ndarray, " ro
     names: list[StoredModality] = [
         name for name in STORED_MODALITIES if name in done.specs and done.present[name] < done.clips
     ]
-    if names:
-        clips = read_shard_table(store, shard.name, CLIPS_FILE)
+    names = [name for name in names if feature_file(name) not in shard.lost]
+    if names and CLIPS_FILE not in shard.lost:
+        clips = read_shard_table(store, shard.name, CLIPS_FILE, done)
         features = add_stored_modalities(FeatureSpec(modalities=()), done)
         stored = np.flatnonzero(is_stored(shard.ledger))
         for name in names:

@@ -28,8 +28,9 @@ from jaxtyping import Int
 
 from gblend.errors import InputError
 from gblend.pipelines.manifest import CheckedManifest, repeated_rows
-from gblend.pipelines.shards.finished_shards import FinishedShard
-from gblend.schemas.layout import ShardDone, shard_name
+from gblend.pipelines.shards.finished_shards import FinishedShard, stored_modalities
+from gblend.schemas.features import FeatureSpec, StoredModality
+from gblend.schemas.layout import ShardDone, feature_file, shard_name
 from gblend.schemas.shard_specs import COPY_KEY
 from gblend.schemas.tables import SPLITS, pc
 
@@ -49,6 +50,8 @@ class ShardCopy:
     """Those of these whose files have changed. The others are made again because the settings have."""
     key: str
     """Checksum of all that decides the copy, by which a job knows the copy of a stopped one."""
+    lost: Sequence[str] = ()
+    """Missing and damaged files of the source. With any, all rows are made again."""
 
 
 @dataclass(frozen=True, kw_only=True, slots=True)
@@ -63,14 +66,16 @@ class ShardPlan:
     longer has this clip, or another shard holds it."""
     work: Literal["write", "repeat", "extend", "repair", "keep"] = "write"
     """What the job does with it. It repeats a finished shard of an unfinished dataset if a failed clip may succeed now,
-    and a shard with other settings whose files have changed too. It extends a finished shard that lacks modalities,
-    and repairs one that only has clips with wrong colors."""
+    and a shard with other settings whose files have changed too. It extends a finished shard that lacks modalities
+    or files, and repairs one that only has clips with wrong colors."""
     finished: FinishedShard | None = None
     """The shard to extend, repair or keep, as it is before the job."""
     wrong_color_rows: tuple[int, ...] = ()
     """Rows of the finished shard to repair, also if it is extended (`gblend.pipelines.shards.color_repair`)."""
     copy: ShardCopy | None = None
     """If the shard replaces `finished`, whose ledger then has only the rows that stay. `work` follows the copying."""
+    restores: tuple[str, ...] = ()
+    """Lost files of the finished shard that are made again (`gblend.pipelines.shards.plan_restoring`)."""
 
     @property
     def stays(self) -> bool:
@@ -81,6 +86,13 @@ class ShardPlan:
     def decodes_all_modalities(self) -> bool:
         """Whether some clips are made from the start."""
         return self.finished is None or (self.copy is not None and bool(self.copy.decoded))
+
+    def computed_modalities(self, features: FeatureSpec) -> set[StoredModality]:
+        """Return the modalities that the job computes for some of its clips, besides a repair of colors."""
+        if self.finished is None or self.decodes_all_modalities:
+            return set(features.modalities)
+        kept = [m for m in stored_modalities(self.finished.done, features) if feature_file(m) not in self.restores]
+        return set(features.modalities).difference(kept)
 
     @property
     def positions_to_decode(self) -> Int[np.ndarray, " clips"]:

@@ -18,7 +18,7 @@ from gblend.pipelines.shards.finished_shards import (
 )
 from gblend.pipelines.shards.plan import ShardCopy, ShardPlan, shard_index
 from gblend.schemas.features import FeatureSpec, fingerprint_of
-from gblend.schemas.layout import shard_name
+from gblend.schemas.layout import CLIPS_FILE, feature_file, shard_name
 from gblend.schemas.shard_specs import added_modalities, is_computed, modalities_read
 from gblend.schemas.tables import SPLITS
 
@@ -62,6 +62,10 @@ def _plan_copy(
     )
     if not (decodes_all or is_outdated.any() or (config.erase_removed and not is_used.all())):
         return None
+    if decodes_all:  # Other settings make the modalities anew that the job has not asked for, too.
+        made = {CLIPS_FILE, *map(feature_file, config.features.modalities)}
+        plan = replace(plan, restores=tuple(sorted({*plan.restores, *(shard.lost & made)})))
+    decodes_all = decodes_all or bool(plan.restores)
     # Removed clips stay unless they are to be erased, or would have to be decoded again.
     stays_unused = ~is_used & is_stored(shard.ledger) & ~is_outdated & (not (decodes_all or config.erase_removed))
     stays_unused[list(changed.others)] = False
@@ -74,6 +78,7 @@ def _plan_copy(
         decoded=decoded.tolist(),
         outdated=np.flatnonzero(is_used & is_outdated).tolist(),
         key="",
+        lost=plan.restores,
     )
     digests = [str(media.digests.get(uri)) for uri in files_of(manifest.table.take(plan.positions[decoded]))]
     decisive = [

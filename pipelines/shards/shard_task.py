@@ -15,7 +15,10 @@ from gblend.pipelines.shards.color_repair import repair_colors
 from gblend.pipelines.shards.copy_shard import copy_shard
 from gblend.pipelines.shards.finished_shards import FinishedShard
 from gblend.pipelines.shards.plan import ShardCopy
+from gblend.pipelines.shards.restore_files import restore_files
 from gblend.pipelines.shards.write_shard import LostClipError, extend_shard, write_shard
+from gblend.storage.dataset_files import DamagedFileError, read_done
+from gblend.storage.files import Store
 
 DECODERS_PER_GPU = 4
 """Decoders that share a GPU for optical flow. It computes flow faster than one CPU core decodes."""
@@ -33,9 +36,9 @@ class ShardTask:
     """Directory of the shard, relative to the dataset."""
     rows: pa.Table
     in_dataset: bool
-    """Whether it has readers, who keep its clips. Otherwise it may be made again at will."""
-    only_grows: bool = False
-    """Whether it is finished and was made from other rows, so that it only gets modalities."""
+    """Whether it is a finished shard, which keeps its clips. Otherwise it may be made again at will."""
+    restores: Sequence[str] = ()
+    """Lost files of the finished shard to make again."""
     wrong_color_rows: Sequence[int] = ()
     """Rows of the finished shard whose colors are repaired first."""
     copy: ShardCopy | None = None
@@ -63,14 +66,16 @@ def write_task(task: ShardTask, config: PreprocessConfig) -> FinishedShard:
     """Write or complete a shard. Any error is a `ShardError` that names the shard and the reason."""
     config = replace(config, on_change="refuse" if task.in_dataset else "redo")
     try:
+        if task.restores:
+            restore_files(task.name, task.rows, task.restores, config)
         if task.wrong_color_rows:
             repair_colors(task.name if task.copy is None else task.copy.source, task.wrong_color_rows, config)
         if task.copy is not None:
             copy_shard(task.name, task.rows, task.copy, config)
-        if task.only_grows or task.copy is not None:
+        if task.copy is not None or (task.in_dataset and read_done(Store(config.out), task.name) is not None):
             return extend_shard(task.name, task.rows, config)
         return write_shard(task.name, task.rows, config)
     except Exception as error:
-        readable = isinstance(error, StoreError | LostClipError)
+        readable = isinstance(error, StoreError | LostClipError | DamagedFileError)
         problem = str(error) if readable else f"{type(error).__name__}: {error}"
         raise ShardError(f"shard {task.name} could not be written: {problem}") from error

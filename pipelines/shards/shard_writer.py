@@ -22,6 +22,7 @@ import pyarrow as pa
 from gblend.pipelines.decoding.clip_types import ClipFailure, EncodedClip
 from gblend.pipelines.settings import PreprocessConfig
 from gblend.pipelines.shards.finished_shards import rows_hash
+from gblend.schemas.clip_notes import ClipNote
 from gblend.schemas.features import STORED_MODALITIES
 from gblend.schemas.indexes import range_index_file
 from gblend.schemas.layout import CLIPS_FILE, DONE_FILE, SHARD_LEDGER_FILE, ShardDone, feature_file
@@ -43,6 +44,9 @@ from gblend.storage.wrong_colors import WRONG_COLORS_KEY
 
 SHARD_FILES = r".+\.(arrow|index)(\.partial-\d+)?"
 """Pattern of the files that gblend writes into a shard, besides ``done.json``."""
+
+COPY_NOTE = ClipNote(what="the file is a copy of another")
+"""Note on clips whose file has the same contents as that of another clip. Only the dataset's ledger has it."""
 
 
 class ShardWriter:
@@ -149,13 +153,16 @@ def write_new_shard(
 
 @contextmanager
 def write_modalities(
-    store: Store, shard: str, done: ShardDone, schemas: Mapping[str, pa.Schema]
+    store: Store, shard: str, done: ShardDone, schemas: Mapping[str, pa.Schema], *, restores: bool = False
 ) -> Iterator[ShardWriter]:
-    """Add modalities to a finished shard, or replace them. Its clips and its other files stay as they are."""
+    """Add modalities to a finished shard, or replace them. Its clips and its other files stay as they are.
+
+    With ``restores``, lost files are made again with their settings, so ``done.json`` goes on listing them.
+    """
     store.clear_unfinished(shard)
-    if any(feature_file(modality) in done.sizes for modality in schemas):
+    if not restores and any(feature_file(modality) in done.sizes for modality in schemas):
         # If this process is killed after replacing a file, done.json must not list the file with its old settings.
-        done = _without_modalities(done, schemas)
+        done = without_modalities(done, schemas)
         store.write(f"{shard}/{DONE_FILE}", done.dumps().encode())
     with _open_files(store, shard, done, schemas, None) as writer:
         yield writer
@@ -180,7 +187,7 @@ def _open_files(
             yield writer
         if rows is not None:
             writer.ledger = make_ledger(rows, writer.outcomes, shard=shard)
-            for file, table in ((CLIPS_FILE, _clips_table(rows, writer.outcomes)), (SHARD_LEDGER_FILE, writer.ledger)):
+            for file, table in ((CLIPS_FILE, clips_table(rows, writer.outcomes)), (SHARD_LEDGER_FILE, writer.ledger)):
                 with pa.ipc.new_file(files[file], table.schema) as opened_table:
                     opened_table.write_table(table)
         checksums = {names[name]: _write_range_index(paths[name], paths[range_index_file(name)]) for name in indexed}
@@ -209,14 +216,15 @@ def _write_range_index(path: str, index_path: str) -> str:
     return sha256
 
 
-def _without_modalities(done: ShardDone, modalities: Collection[str]) -> ShardDone:
+def without_modalities(done: ShardDone, modalities: Collection[str]) -> ShardDone:
+    """Return ``done.json`` without the entries of some modalities."""
     removed, kept = {*modalities, *map(feature_file, modalities)}, dict[str, Any]()
     for field in ("present", "fingerprints", "specs", "checksums", "sizes"):
         kept[field] = {name: value for name, value in getattr(done, field).items() if name not in removed}
     return replace(done, **kept)
 
 
-def _clips_table(rows: pa.Table, outcomes: Sequence[EncodedClip | ClipFailure]) -> pa.Table:
+def clips_table(rows: pa.Table, outcomes: Sequence[EncodedClip | ClipFailure]) -> pa.Table:
     """Return ``clips.arrow``: the manifest rows of the stored clips, with their presence columns."""
     schema = clips_schema(decode_tasks(rows.schema.metadata, what="manifest rows"))
     clips = [clip.presence for clip in outcomes if isinstance(clip, EncodedClip)]

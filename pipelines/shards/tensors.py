@@ -21,7 +21,7 @@ from gblend.schemas.clip_notes import ClipNote
 from gblend.schemas.layout import CLIPS_FILE, DatasetInfo, ShardDone, feature_file
 from gblend.schemas.shard_specs import COPY_KEY
 from gblend.schemas.tables import pc
-from gblend.schemas.tensor import TensorForm, TensorSpec, read_tensor_spec, tensor_schema
+from gblend.schemas.tensor import TensorForm, TensorSpec, tensor_schema
 from gblend.storage.dataset_files import read_shard_table
 from gblend.storage.files import Store
 from gblend.storage.tensor_specs import no_tensors
@@ -39,7 +39,8 @@ STORED = EncodedClip(
 """What ``clips.arrow`` says about a clip without a video."""
 
 
-def _open_source(config: PreprocessConfig) -> Any:
+def open_source(config: PreprocessConfig) -> Any:
+    """Open the files of tensors, or the table of features."""
     if not config.media.is_table:
         return TensorFiles(config.media, config.limits)
     # Imported here, because datasets of videos do not need it.
@@ -50,7 +51,7 @@ def _open_source(config: PreprocessConfig) -> Any:
 
 def choose_shard_size(clips: pa.ChunkedArray, config: PreprocessConfig) -> int:
     """Return the number of clips in a shard, by the size of their tensors."""
-    most = max(1, int(SHARD_BYTES / _open_source(config).clip_bytes(clips)))
+    most = max(1, int(SHARD_BYTES / open_source(config).clip_bytes(clips)))
     if config.clips_per_shard is not None or config.media.is_table:  # One process writes what a table has.
         return config.clips_per_shard or most
     return min(most, max(50, len(clips) // FILE_SHARDS))
@@ -61,7 +62,7 @@ def write_tensors(store: Store, name: str, rows: pa.Table, config: PreprocessCon
 
     The source is read twice, first to learn which modalities the clips have, so that memory holds few clips at a time.
     """
-    source = _open_source(config)
+    source = open_source(config)
     timed = pc.or_(pc.is_valid(rows["start_s"]), pc.is_valid(rows["end_s"])).to_numpy()
     error = BadSpanError("a file of tensors has no times; leave start and end out of the manifest")
     errors = dict.fromkeys(np.flatnonzero(timed).tolist(), error)
@@ -105,26 +106,33 @@ def compare_features(
         A line on the first clip whose features differ, or an empty text. And the files or ids that the source lacks
         now, or that cannot be opened.
     """
-    source, uris = _open_source(config), read_shard_table(store, shard.name, CLIPS_FILE)["uri"].take(rows).to_pylist()
+    source, uris = open_source(config), shard.ledger["uri"].filter(is_stored(shard.ledger)).take(rows).to_pylist()
     errors = source.check(uris).errors
     missing = {uris[at] for at, error in errors.items() if not isinstance(error, UnreadableError)}
     if damaged := [at for at in errors if uris[at] not in missing]:
         return f"clip {uris[damaged[0]]!r} can no longer be read in {config.videos} ({errors[damaged[0]]})", missing
     known = np.delete(np.arange(len(rows)), list(errors))
     stored = {
-        name: read_shard_table(store, shard.name, feature_file(name))["values"].take(rows[known])
+        name: read_shard_table(store, shard.name, feature_file(name), shard.done)["values"].take(rows[known])
         for name, spec in shard.done.specs.items()
-        if "tensors" in spec and "source" not in spec  # That of an encoder is not in the table.
+        # That of an encoder is not in the table.
+        if "tensors" in spec and "source" not in spec and feature_file(name) not in shard.lost
     }
     uris = [uris[at] for at in known]
     for part, columns in source.read(uris):
         without = TensorColumn.of([None] * (part.stop - part.start))
         cells = {name: column[part].combine_chunks() for name, column in stored.items()}
-        changed = {name: _first_change(columns.get(name, without), cells.get(name)) for name in {*columns, *stored}}
+        names = [name for name in {*columns, *stored} if feature_file(name) not in shard.lost]
+        changed = {name: _first_change(columns.get(name, without), cells.get(name)) for name in names}
         if found := sorted((clip, name) for name, clip in changed.items() if clip is not None):
             clip, name = found[0]
             return f"{name} of clip {uris[part][clip]!r} has other values in {config.videos}", missing
     return "", missing
+
+
+def unreadable_features(uris: list[str], config: PreprocessConfig) -> list[str]:
+    """Return those of some files or ids whose features cannot be read."""
+    return [uris[at] for at in sorted(open_source(config).check(uris).errors)]
 
 
 def corrected_features(shard: FinishedShard, uris: Collection[str], config: PreprocessConfig) -> set[str]:
@@ -134,7 +142,7 @@ def corrected_features(shard: FinishedShard, uris: Collection[str], config: Prep
         return set()
     # With the stored clips, because most clips decide which shape is the right one.
     stored = shard.ledger["uri"].filter(pa.array(is_stored(shard.ledger))).to_pylist()
-    errors = _open_source(config).check([*stored, *failed]).errors
+    errors = open_source(config).check([*stored, *failed]).errors
     if any(isinstance(errors.get(at), UnreadableError) for at in range(len(stored))):
         return set()
     return {uri for at, uri in enumerate(failed, len(stored)) if at not in errors}
@@ -195,16 +203,14 @@ def add_missing_files(store: Store, done: dict[str, ShardDone], columns: dict[st
     return complete
 
 
-def kept_columns(store: Store, shards: dict[str, ShardDone]) -> dict[str, TensorSpec]:
+def kept_columns(shards: dict[str, ShardDone]) -> dict[str, TensorSpec]:
     """Return the custom modalities that all of these finished shards have with the same values, by name."""
     documents = list(shards.values())
-    columns = {}
-    for name in sorted(columns_of(shards)):
-        if len({done.fingerprints.get(name) for done in documents}) == 1:
-            shard, file = next(iter(shards)), feature_file(name)
-            schema = read_shard_table(store, shard, file).schema
-            columns[name] = read_tensor_spec(schema, what=store.path(f"{shard}/{file}"))
-    return columns
+    return {
+        name: TensorSpec.from_json(documents[0].specs[name]["column"])
+        for name in sorted(columns_of(shards))
+        if len({done.fingerprints.get(name) for done in documents}) == 1
+    }
 
 
 def columns_of(shards: dict[str, ShardDone]) -> set[str]:

@@ -33,10 +33,11 @@ from gblend.pipelines.shards.finished_shards import (
 from gblend.pipelines.shards.shard_writer import ShardWriter, write_modalities, write_new_shard
 from gblend.pipelines.shards.tensors import write_tensors
 from gblend.schemas.features import VISUAL, StoredModality
-from gblend.schemas.layout import CLIPS_FILE, ShardDone
+from gblend.schemas.layout import CLIPS_FILE, ShardDone, feature_file
 from gblend.schemas.tables import FRAME_RATE, feature_schema, has_modality
-from gblend.storage.dataset_files import find_done, read_shard_table
+from gblend.storage.dataset_files import find_done, read_done, read_shard_table
 from gblend.storage.files import Store
+from gblend.storage.wrong_colors import listed_rows, with_old_embeddings
 
 logger = logging.getLogger(__name__)
 
@@ -46,6 +47,14 @@ class LostClipError(RuntimeError):
 
     Storing a null instead would state that the clip lacks this modality, and the presence flags would be wrong.
     """
+
+    @classmethod
+    def of(cls, clip_id: str, shard: str, problem: str) -> "LostClipError":
+        """Return the error for a clip of a shard."""
+        return cls(
+            f"clip {clip_id!r} of shard {shard} is stored, but can no longer be decoded ({problem}); put its file "
+            "back, or take the clip out of the manifest"
+        )
 
 
 def write_shard(name: str, rows: pa.Table, config: PreprocessConfig) -> FinishedShard:
@@ -78,14 +87,14 @@ def extend_shard(name: str, rows: pa.Table, config: PreprocessConfig) -> Finishe
     clip can no longer be decoded, it gets a null, and `clips_to_retry` has it decoded if the dataset uses it again.
     """
     store = Store(config.out)
-    done = find_done(store, name)
+    done = read_done(store, name)
     if done is None:
         raise InputError("it was finished when the job began, and is not now; run the job again")
     stored = stored_modalities(done, config.features)
     missing: tuple[StoredModality, ...] = tuple(m for m in config.features.modalities if m not in stored)
     if missing:
-        _add_modalities(store, name, missing, done, config, used=set(rows["clip_id"].to_pylist()))
-    return _written(store, name, read_ledgers(store, {name: done})[name].ledger)
+        done = add_modalities(store, name, missing, done, config, used=set(rows["clip_id"].to_pylist()))
+    return read_ledgers(store, {name: done})[name]
 
 
 def _written(store: Store, name: str, ledger: pa.Table) -> FinishedShard:
@@ -108,7 +117,7 @@ def _write_all(store: Store, name: str, rows: pa.Table, config: PreprocessConfig
     return _written(store, name, shard.ledger)
 
 
-def _add_modalities(
+def add_modalities(
     store: Store,
     name: str,
     modalities: tuple[StoredModality, ...],
@@ -116,14 +125,21 @@ def _add_modalities(
     config: PreprocessConfig,
     *,
     used: Collection[str],
-) -> None:
-    clips = read_shard_table(store, name, CLIPS_FILE)
+    restores: bool = False,
+) -> ShardDone:
+    """Write the files of some modalities into a finished shard, and return its ``done.json``.
+
+    ``used`` has the ids of the clips that must be decoded. With ``restores``, the shard has had these files.
+    """
+    clips, has_wrong_colors = read_shard_table(store, name, CLIPS_FILE, done), bool(listed_rows(done))
+    if restores and "rgb" in modalities and has_wrong_colors:
+        done = with_old_embeddings(done)
     has = {modality: has_modality(clips, modality, config.features) for modality in modalities}
     schemas = {modality: feature_schema(modality, config.features) for modality in modalities}
     is_first_reading = VISUAL.isdisjoint(done.specs) and not VISUAL.isdisjoint(modalities)
     if is_first_reading:  # Until now, the shard has accepted any size of frames.
         done = replace(done, sampling=config.features.describe_clips())
-    with write_modalities(store, name, done, schemas) as shard:
+    with write_modalities(store, name, done, schemas, restores=restores) as shard:
         for index, (row, clip) in enumerate(decode_rows(clips.to_pylist(), modalities, config)):
             problem, batches = "", {}
             if isinstance(clip, ClipFailure):
@@ -136,15 +152,17 @@ def _add_modalities(
                     if (batch.column(1)[0].as_py() is not None) != has[modality][index]:
                         problem = f"{modality} does not agree with what is stored of it"
             if problem and row["clip_id"] in used:
-                raise LostClipError(
-                    f"clip {row['clip_id']!r} of shard {name} is stored, but can no longer be decoded ({problem}); "
-                    "put its file back, or take the clip out of the manifest"
-                )
+                raise LostClipError.of(row["clip_id"], name, problem)
             for modality, schema in schemas.items():
                 if problem:
                     batches[modality] = pa.Table.from_pylist([{"clip_id": row["clip_id"]}], schema=schema)
                 shard.write(modality, batches[modality])
         _describe(shard, modalities, config)
+        if restores and shard.versions == done.versions:  # Only removed clips can differ, so runs know the file still.
+            for modality in modalities:
+                if done.checksums[feature_file(modality)] and not (modality == "rgb" and has_wrong_colors):
+                    shard.inherit(modality, done)
+    return shard.done
 
 
 def _warn_of_damaged_video(row: dict[str, Any], clip: EncodedClip) -> None:

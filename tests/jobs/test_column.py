@@ -20,7 +20,7 @@ def test_a_dataset_whose_shards_are_not_finished_is_one_line_and_exit_1(tmp_path
     before = DatasetInfo.loads((tmp_path / "data/dataset.json").read_text(), what="x")
     assert main(["column", "--data", data, "--name", "touch", "--values", values]) == 1
     assert capsys.readouterr().err == (
-        f"error: shard train/00000 of {data} is not finished; run `gblend preprocess` again first\n"
+        f"error: {data}/train/00000/done.json is missing or damaged; rerun `gblend preprocess`\n"
     )
     assert DatasetInfo.loads((tmp_path / "data/dataset.json").read_text(), what="x") == before
 

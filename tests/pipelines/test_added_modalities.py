@@ -11,6 +11,7 @@ from gblend.pipelines import dataset as dataset_module, engines
 from gblend.pipelines.dataset import ChangedDatasetError, PreprocessConfig, ShardError, preprocess, preview
 from gblend.pipelines.manifest import CheckedManifest, read_manifest
 from gblend.pipelines.shards.dataset_plan import DatasetPlan
+from gblend.pipelines.shards.found_shards import find_shards
 from gblend.pipelines.shards.plan import ShardPlan
 from gblend.schemas.features import MODALITIES, FeatureSpec, FlowSpec, RgbSpec
 from gblend.schemas.layout import DatasetInfo
@@ -104,6 +105,7 @@ def test_network_flow_that_a_dataset_holds_is_prepared_before_a_shard_lacks_it(m
         info=None,
         shards=[plan],
         unused=[],
+        found=find_shards(Store(str(tmp_path)), None),
     )
     dataset_module._resolve_features(before)
     assert weighed == [raft.flow]

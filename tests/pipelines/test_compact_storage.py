@@ -142,7 +142,7 @@ def test_a_cut_packet_is_an_error_for_the_frames_that_need_it(kept):
     packets = encode_h264([*map(pan, range(20))], crf=23)
     packets[0] = packets[0][: int(kept * len(packets[0]))]
     frames = ImageReader(StoredClip(rgb=packets, height=HEIGHT, width=WIDTH), "rgb", COMPACT)
-    with pytest.raises(ValueError, match="the shard is damaged"):
+    with pytest.raises(ValueError, match="a stored image cannot be decoded"):
         frames[3]
     assert frames[17].shape == (HEIGHT, WIDTH, 3)
 

@@ -1,10 +1,15 @@
-"""After any edits, a dataset equals one that was built at once, clip by clip and in what a run derives from it."""
+"""After any edits, a dataset equals one that was built at once, clip by clip and in what a run derives from it.
+
+Lost files and copies are edits too. No job takes an intact byte from a clip, with or without the videos.
+"""
 
 import os
 import random
 import shutil
 from collections import Counter
+from contextlib import nullcontext
 from dataclasses import replace
+from functools import partial
 
 import numpy as np
 import pyarrow as pa
@@ -15,6 +20,7 @@ import gblend as gb
 from gblend.api.settings.resolve import resolve_config
 from gblend.data.annotations import is_usable_table
 from gblend.storage.dataset_files import read_dataset_info
+from tests.support import damaged_datasets as harm
 from tests.support.cases import seeds
 from tests.support.edited_datasets import LEVELS, ON_FEATURES, WORDS, Collection, decoded_files, files_in, read_clips
 from tests.support.one_process import write_in_one_process
@@ -139,6 +145,82 @@ class History:
         stored = b"".join(decoded_files(files_in(self.clips.data)).values())
         numbers = (number for number in range(self.clips.written) if f"clip{number:02}" not in self.clips.rows)
         assert not [name for n in numbers for name in (f"clip{n:02}", f"file{n:02}") if name.encode() in stored]
+
+    def edit_delete_a_file(self):
+        self.damage(harm.delete)
+
+    def edit_cut_a_file(self):
+        self.damage(harm.cut)
+
+    def edit_zero_a_block(self):
+        self.damage(partial(harm.zero_a_block, at=self.random.random()))
+
+    def edit_copy_over_an_earlier_state(self):
+        mirror = self.clips.root / "mirror"
+        harm.sync(self.clips.data, mirror)
+        for _ in range(self.random.randint(1, 3)):
+            self.random.choice([self.edit_replace, self.edit_replace, self.edit_erase, self.edit_add])()
+            self.update()
+            if self.random.random() < 0.3:
+                harm.sync(self.clips.data, mirror)
+        before = harm.stored_rows(self.clips.data)
+        harm.sync(self.clips.data, mirror)
+        shutil.rmtree(self.clips.data)
+        mirror.rename(self.clips.data)
+        for has_files in self.random.sample([False, True], 2):
+            self.try_job(before, has_files=has_files)
+            self.try_job(before, has_files=has_files)
+
+    def damage(self, how):
+        """Harm one file, try a job without and with the videos, and then do what the errors say."""
+        data = self.clips.data
+        files = sorted(file for file in data.rglob("*") if file.is_file())
+        file = self.random.choice([file for file in files if file.parent != data or self.random.random() < 0.5])
+        before = harm.stored_rows(data)
+        print(file.relative_to(data))
+        how(file)
+        harmed = file.read_bytes() if file.exists() else None
+        intact = {key: (path, row) for key, (path, row) in before.items() if path != file}
+        for has_files in (False, True):
+            self.try_job(intact, has_files=has_files, unreadable=harmed)
+        for _ in range(3):
+            try:
+                read_clips(self.update())
+                break
+            except gb.GblendError as error:
+                if not harm.follow_advice(error):
+                    raise
+        if file.suffix == ".arrow" and file.exists() and file.read_bytes() == harmed:  # No job has read these bytes.
+            file.unlink()
+        self.require_rows(before, harm.stored_rows(self.update().path))
+
+    def try_job(self, before, *, has_files, unreadable=None):
+        """Run some `preprocess`. It is refused and changes nothing, or the clips have what they had ``before``."""
+        options = self.random.choice([{}, {}, {"on_change": "redo"}, {"erase_removed": True}])
+        if options.get("erase_removed") and self.random.random() < 0.7:
+            self.edit_withdraw()
+        if self.clips.has_videos and self.random.random() < 0.3:
+            options["modalities"] = (self.random.choice(self.clips.modalities),)
+        if self.clips.has_videos and not has_files and self.random.random() < 0.2:
+            options |= {"on_change": "redo", "rgb": replace(self.clips.rgb, fps=5.0)}
+        print(f"{has_files=}", options)
+        manifest, files = self.clips.manifest(), files_in(self.clips.data)
+        with nullcontext() if has_files else harm.without_videos(self.clips):
+            try:
+                self.clips.store(manifest=manifest, **options)
+            except gb.GblendError as error:
+                print(error)
+                if files_in(self.clips.data) == files:
+                    return
+                if isinstance(error, gb.InputError) and not harm.follow_advice(error):
+                    raise
+                if "dataset.json" not in files or files["dataset.json"] == unreadable:
+                    return  # The next job that publishes the dataset shows what is left.
+        self.require_rows(before, harm.stored_rows(self.clips.data, unreadable=unreadable))
+
+    def require_rows(self, before, now):
+        expected = {key: row for key, (_, row) in before.items() if key[0] in self.clips.rows}
+        assert {key: now[key][1] if key in now else None for key in expected} == expected
 
     def update(self, out=None, **options):
         try:

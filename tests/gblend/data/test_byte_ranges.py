@@ -160,7 +160,9 @@ def test_a_damaged_file_is_never_trained_on(local, store, tmp_path, damage, mess
         with path.open("rb") as file:
             path.with_suffix(".index").write_bytes(make_range_index(file)[0])
     damage(path)
-    with pytest.raises(ValueError, match=rf"^s3://b/data/train/00001/logmel.arrow .*{message}.*preprocess`$"):
+    with pytest.raises(
+        ValueError, match=rf"^s3://b/data/train/00001/logmel.arrow .*{message}.*preprocess` with logmel"
+    ):
         epoch("s3://b/data", small_cache(tmp_path / "cache", local))
 
 

@@ -275,5 +275,5 @@ def test_allowing_flips_changes_nothing_else_about_a_window():
 @pytest.mark.parametrize("modality", ["rgb", "flow"])
 def test_a_damaged_image_says_what_to_do(modality):
     clip = StoredClip(rgb=[b"not a frame"], flow=[b"not a frame"], height=8, width=8)
-    with pytest.raises(ValueError, match=r"cannot be decoded.*rerun `gblend preprocess`"):
+    with pytest.raises(ValueError, match=r"a stored image cannot be decoded"):
         cut_window(clip, at(), InputConfig(frames=1, crop_px=8), JPEG, (modality,))

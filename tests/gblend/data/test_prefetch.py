@@ -99,7 +99,9 @@ def test_a_dataset_is_copied_if_it_fits_into_the_cache(local, remote, tmp_path, 
 
 def test_a_shard_that_is_not_finished_is_one_line(remote, tmp_path):
     fsspec.filesystem("memory").rm("/source/data/train/00003/done.json")
-    with pytest.raises(ValueError, match=r"^memory://source/data/train/00003/done.json is missing: .*preprocess`$"):
+    with pytest.raises(
+        ValueError, match=r"^memory://source/data/train/00003/done.json is missing or damaged; .*preprocess`$"
+    ):
         batches_of(remote, LoaderSettings(cache=make_cache(tmp_path, files=100)))
 
 
@@ -124,7 +126,7 @@ def test_prefetching_stays_ahead_of_the_batches_by_so_many_bytes(remote, tmp_pat
 
 def test_what_prefetching_cannot_have_is_told_by_the_reader(remote, tmp_path):
     fsspec.filesystem("memory").rm("/source/data/train/00002/rgb.arrow")
-    with pytest.raises(ValueError, match=r"^memory://source/data/train/00002/rgb.arrow is missing; rerun"):
+    with pytest.raises(ValueError, match=r"^memory://source/data/train/00002/rgb.arrow is missing; copy it from"):
         batches_of(remote, LoaderSettings(cache=make_cache(tmp_path, files=100)))
 
 

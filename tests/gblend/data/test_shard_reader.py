@@ -182,7 +182,7 @@ def test_annotations_have_no_shard_without_stored_clips(status, shards):
 def test_a_missing_clips_file_is_named(tmp_path):
     data = three_clips(tmp_path)
     (tmp_path / "data" / "train" / "00000" / "clips.arrow").unlink()
-    with pytest.raises(ValueError, match=r"train/00000/clips.arrow is missing; rerun `gblend preprocess`"):
+    with pytest.raises(ValueError, match=r"train/00000/clips.arrow is missing; .* repeat `gblend preprocess`"):
         index_of(data)
 
 
@@ -198,7 +198,7 @@ def test_a_truncated_file_is_named(tmp_path, keep):
     data = three_clips(tmp_path)
     path = tmp_path / "data" / "train" / "00000" / "rgb.arrow"
     path.write_bytes(path.read_bytes()[:keep])
-    with pytest.raises(ValueError, match=r"rgb.arrow is not a whole Arrow file .*; rerun"):
+    with pytest.raises(ValueError, match=r"rgb.arrow is not a whole Arrow file .*; move this file away"):
         open_reader(data).read("train/00000", 0)
 
 

@@ -138,7 +138,9 @@ def test_a_damaged_file_is_a_one_line_error_and_the_processes_continue(tmp_path)
     path = tmp_path / run.train.index.shards[0] / "rgb.arrow"
     whole = path.read_bytes()
     path.write_bytes(whole[:100])
-    with pytest.raises(ValueError, match=r"^\S*rgb.arrow is not a whole Arrow file .* rerun `gblend preprocess`$"):
+    with pytest.raises(
+        ValueError, match=r"^\S*rgb.arrow is not a whole Arrow file .* repeat `gblend preprocess` .*videos$"
+    ):
         epoch(run)
     path.write_bytes(whole)
     assert len(epoch(run)) == 4

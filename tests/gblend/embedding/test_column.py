@@ -37,7 +37,7 @@ def preprocess(root, out, *, features=FEATURES, again=()):
     )
     tally, store = Tally(), Store(str(out))
     for name in again:
-        store.remove(f"{name}/done.json")
+        store.remove(name)
     dataset_plan = plan_dataset(manifest, config)
     for plan in dataset_plan.shards:
         tally.add(plan, write_shard(plan.name, table.take(plan.positions), config))

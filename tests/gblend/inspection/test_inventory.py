@@ -245,12 +245,12 @@ def test_empty_splits_are_findings(tmp_path):
     )
 
 
-def test_a_missing_file_is_reported_in_one_line(tmp_path):
+def test_a_missing_file_is_a_finding(tmp_path):
     write_dataset(tmp_path, {"train": [plain_clip("a", 0)]}, spec=RAW)
     (tmp_path / "train" / "00000" / "flow.arrow").unlink()
-    with pytest.raises(ValueError, match=r"flow\.arrow is missing; rerun `gblend preprocess`") as caught:
-        take_inventory(str(tmp_path))
-    assert "\n" not in str(caught.value)
+    inventory = take_inventory(str(tmp_path))
+    assert inventory.notes[0].startswith("1 file of flow is missing or damaged (train/00000/flow.arrow); copy it")
+    assert "brightness" in inventory.media["train"].values
 
 
 def test_a_dataset_without_clips_has_an_inventory(tmp_path):

@@ -219,7 +219,7 @@ def test_a_file_that_is_not_what_its_shard_says_is_one_line_and_is_not_kept(sour
 def test_a_file_that_is_gone_is_one_line(source, tmp_path):
     file = put(source, "a")
     fsspec.filesystem("memory").rm("/source/a")
-    with pytest.raises(ValueError, match=r"^memory://source/a is missing; rerun `gblend preprocess`$"):
+    with pytest.raises(ValueError, match=r"^memory://source/a is missing; .* repeat `gblend preprocess`$"):
         make_cache(tmp_path).open(file)
 
 
