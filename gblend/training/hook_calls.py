@@ -43,8 +43,7 @@ class HookLosses:
         """Return the loss of a forward pass with those of all hooks."""
         self._scale += forward.scale
         for index, hook in enumerate(self._hooks):
-            added = hook.after_forward(forward) if overriding([hook], "after_forward") else None
-            if (added := _checked(added, hook, "after_forward")) is not None:
+            if (added := _checked(hook.after_forward(forward), hook, "after_forward")) is not None:
                 loss = loss + added * forward.scale
             added = _checked(hook.before_backward(forward.losses, is_last=is_last), hook, "before_backward")
             if added is not None:

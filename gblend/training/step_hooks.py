@@ -1,9 +1,7 @@
 """Step hooks: what a method changes in the training. Its methods are called in the order below."""
 
 import inspect
-from collections.abc import Callable, Iterable, Mapping
-from functools import partial
-from typing import Any
+from collections.abc import Iterable, Mapping
 
 import torch
 from torch import Tensor
@@ -62,14 +60,7 @@ class StepHook:
         """Change the gradients, after the last backward pass. ``noise`` is in the same state on every worker."""
 
 
-FIRST_CALLBACKS = ("before_forward", "loss_weights", "before_backward", "after_backward")
-LATER_CALLBACKS = {
-    "before_epoch": Epoch,
-    "before_step": Step,
-    "before_fusion": ForwardPass,
-    "after_forward": ForwardPass,
-}
-"""With the type of their argument. Release 0.2.0 lacked these, so its hooks may have helpers with the same names."""
+CALLBACKS = tuple(name for name, value in vars(StepHook).items() if inspect.isfunction(value) and name[0] != "_")
 
 
 def overriding(hooks: Iterable[StepHook], name: str) -> list[StepHook]:
@@ -78,34 +69,10 @@ def overriding(hooks: Iterable[StepHook], name: str) -> list[StepHook]:
 
 
 def check_hook(hook: StepHook) -> None:
-    """Raise `InputError` for a callback that gblend cannot call, and let a clash of names fail with its cause.
-
-    That a helper has both the name and the signature of a callback shows only in a call: it cannot use gblend's
-    argument, or the hook passes it an argument of its own.
-    """
-    defined = [
-        name
-        for name in (*FIRST_CALLBACKS, *LATER_CALLBACKS)
-        if getattr(type(hook), name) is not getattr(StepHook, name)
-    ]
-    unusable = [name for name in defined if not overrides(hook, StepHook, name)]
-    # Without any callback, nothing could call a helper.
-    if mistakes := [name for name in unusable if name in FIRST_CALLBACKS or unusable == defined]:
-        expected = ", ".join(inspect.signature(getattr(StepHook, mistakes[0])).parameters)
-        raise InputError(f"{type(hook).__name__}.{mistakes[0]} must take the arguments ({expected})")
+    """Raise `InputError` for a callback that gblend cannot call."""
+    for name in CALLBACKS:
+        original = getattr(StepHook, name)
+        if getattr(type(hook), name) is not original and not overrides(hook, StepHook, name):
+            expected = ", ".join(inspect.signature(original).parameters)
+            raise InputError(f"{type(hook).__name__}.{name} must take the arguments ({expected}); {IF_HELPER}")
     check_overrides(hook, StepHook)
-    if any(name in FIRST_CALLBACKS for name in defined):
-        for name, kind in LATER_CALLBACKS.items():
-            if name not in vars(hook) and overrides(hook, StepHook, name):
-                clash = f"gblend calls {type(hook).__name__}.{name} with a gblend.{kind.__name__}; {IF_HELPER}"
-                vars(hook)[name] = partial(_call_checked, getattr(hook, name), kind, clash)
-
-
-def _call_checked(method: Callable[..., Any], kind: type, clash: str, /, *given: Any, **named: Any) -> Any:
-    if not any(isinstance(argument, kind) for argument in (*given, *named.values())):
-        raise InputError(f"a hook calls one of its callbacks with other arguments: {clash}")
-    try:
-        return method(*given, **named)
-    except (AttributeError, KeyError, TypeError) as error:
-        error.add_note(clash)
-        raise

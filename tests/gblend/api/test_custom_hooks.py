@@ -289,31 +289,21 @@ def test_a_worker_has_real_streams_and_logging_and_quiet_prints_only_the_path(da
     assert (tmp_path / "mine.log").read_text() == "INFO:mine:into the file\n"
 
 
-def test_helpers_may_have_the_names_of_later_callbacks_or_nearly_those_of_others(data, lab, caplog):
-    hook = """
-        calls = []
+def test_a_wrong_signature_is_refused_beside_right_ones(data, lab):
+    method = lab("""
         class Hook(gb.StepHook):
-            def before_forward(self, model, batch):
-                self.before_epoch()
-                self.before_step("mine", batch)
-            def before_epoch(self): calls.append("mine")
-            def before_step(self, whose, batch): calls.append(whose)
-        """
-    method = METHOD.replace("[Hook()]", "[Hook()] * self.loss_weight()") + "    def loss_weight(self): return 1\n"
-    gb.fit(data, CONFIG, out="run", method=lab(hook, method=method), compute=HERE)
-    assert sys.modules["my_lab"].calls == ["mine"] * 2 * 12
-    assert "Hook.before_epoch does not override StepHook.before_epoch(self, epoch)" in caplog.text
-
-
-@pytest.mark.parametrize("body", ["pass", "number + 1"])
-def test_a_helper_with_the_name_and_the_signature_of_a_callback_is_named_in_the_error(body, data, lab):
-    method = lab(f"""
-        class Hook(gb.StepHook):
-            def before_forward(self, model, batch): self.before_step(3)
-            def before_step(self, number): {body}
+            def before_forward(self, model, batch): ...
+            def before_epoch(self): ...
         """)
-    with pytest.raises(gb.JobError, match=r"gblend calls Hook.before_step with a gblend.Step; if it is a helper"):
-        gb.fit(data, CONFIG, out="run", method=method)
+    with pytest.raises(gb.InputError, match=r"before_epoch must take the arguments \(self, epoch\); if it is a helper"):
+        gb.fit(data, CONFIG, out="run", method=method, compute=HERE)
+
+
+def test_a_method_may_have_a_helper_with_nearly_the_name_of_a_callback(data, lab):
+    method = METHOD.replace("[Hook()]", "[Hook()] * self.loss_weight()") + "    def loss_weight(self): return 1\n"
+    hook = "calls = []\nclass Hook(gb.StepHook):\n    def before_step(self, step): calls.append(step)\n"
+    gb.fit(data, CONFIG, out="run", method=lab(hook, method=method), compute=HERE)
+    assert len(sys.modules["my_lab"].calls) == 12
 
 
 def test_a_callback_is_called_whatever_names_the_others_mention(data, lab, caplog):
