@@ -48,14 +48,13 @@ class Terms:
     """Words of the warnings. A user's own training has neither clips nor the flags and methods of gblend."""
 
     clips: str
-    holdout: str
     draw: str
     flag: str
     equal: str
 
 
-TRAINER_TERMS = Terms(clips="clips", holdout="V", draw="holdout sample", flag=BY_FLAG, equal="method equal")
-LIBRARY_TERMS = Terms(clips="samples", holdout="the holdout set", draw="holdout set", flag="", equal="equal weights")
+TRAINER_TERMS = Terms(clips="clips", draw="holdout sample", flag=BY_FLAG, equal="method equal")
+LIBRARY_TERMS = Terms(clips="samples", draw="holdout set", flag="", equal="equal weights")
 
 
 @dataclass(frozen=True, kw_only=True, slots=True)
@@ -255,7 +254,7 @@ def _warnings(
     warnings = []
     if few:
         warnings.append(
-            f"{terms.holdout} has fewer than {MIN_CLIPS} {terms.clips} for {', '.join(few)}: neither the weights nor "
+            f"the holdout set has fewer than {MIN_CLIPS} {terms.clips} for {', '.join(few)}: neither the weights nor "
             f"their errors are reliable; {remedy}"
         )
     if moved > UNSTABLE_SHARE:

@@ -55,7 +55,8 @@ def from_guessing(
         measured = {part: start.mean("loss") for part, start in starts.items()}
         if starts_from_guessing(measured, {part: start.mean("loss") for part, start in guessed.items()}):
             corrected[head] = replace(probe, start_train=guessed["train"], start_heldout=guessed["heldout"])
-            replaced.append(f"{head} (measured {measured['heldout']:.3g} on V, {measured['train']:.3g} on T')")
+            losses = f"{measured['heldout']:.3g} on the holdout set, {measured['train']:.3g} on training clips"
+            replaced.append(f"{head} (measured {losses})")
     return corrected, f"untrained loss replaced by that of guessing: {', '.join(replaced)}" if replaced else ""
 
 

@@ -49,7 +49,7 @@ class Dropout(Method, name="dropout"):
 class EarlyStop(Method, name="early-stop"):
     """Naive training that keeps the epoch that is best on V."""
 
-    label = "early stopping on V"
+    label = "early stopping on the holdout set"
     description = f"{JOINT}, and training keeps the epoch that is best on holdout clips"
     heads = "fused"
     keeps_best_epoch = True

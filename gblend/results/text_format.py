@@ -18,7 +18,7 @@ from gblend.schemas.run import BEST_HEAD, MEAN, REFIT, STACK
 PREDICTOR_NAMES = {
     FUSED: "the fused head",
     REFIT: "a new fused head on frozen encoders",
-    BEST_HEAD: "the head that is best on V",
+    BEST_HEAD: "the head that is best on the holdout set",
     MEAN: "the mean of all heads",
     STACK: "the stack of all heads",
 }
@@ -26,9 +26,9 @@ PREDICTOR_NAMES = {
 PREDICTOR_MEANINGS = {
     FUSED: "the fused head, as in the paper",
     REFIT: "a new fused head, trained on the frozen encoders",
-    BEST_HEAD: "the head that is best on V",
+    BEST_HEAD: "the head that is best on the holdout set",
     MEAN: "the mean of all heads' probabilities",
-    STACK: "a weighted sum of all heads' log-probabilities, fitted on V",
+    STACK: "a weighted sum of all heads' log-probabilities, fitted on the holdout set",
 }
 """How each predictor predicts."""
 

@@ -29,7 +29,7 @@ def noise_warning(estimates: Sequence[EstimateRecord], settings: Sequence[Settin
     moved = max(estimate.weights_moved for estimate in estimates)
     finding = f"are mostly chance: with another holdout sample, up to {moved:.0%} of them would go to other heads"
     if fewest < MIN_CLIPS:
-        finding = f"may be mostly chance: V has fewer than {MIN_CLIPS} clips for a head ({fewest})"
+        finding = f"may be mostly chance: the holdout set has fewer than {MIN_CLIPS} clips for a head ({fewest})"
     blends = [with_defaults(each)["blend"] for each in settings]
     off = {f"blend.{name}": on for name, on in ROBUST.items() if any(blend[name] == PAPER[name] for blend in blends)}
     rules = f" add the rules against noise ({' '.join(to_flags(off))})," if off else ""

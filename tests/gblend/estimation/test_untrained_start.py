@@ -65,7 +65,7 @@ def test_the_estimate_and_the_figures_start_from_guessing_and_the_measurements_s
     assert measured > 10
     assert load_snapshots(f"{probe.directory}/losses.npz")[0].heldout["loud"].mean("loss") == measured
     assert estimate.start_valid[0] == estimate.start_train[0] == pytest.approx(math.log(3))
-    assert f"loud (measured {measured:.3g} on V" in estimate.reason
+    assert f"loud (measured {measured:.3g} on the holdout set" in estimate.reason
     assert 0.1 < estimate.generalization[0] < math.log(3)
 
     ratios = epoch_ratios(loss_curves(with_start_of_estimates([probe]))["loud"])

@@ -147,7 +147,7 @@ def test_the_weight_moved_by_resamples_is_about_the_weight_misplaced_by_the_choi
 
 def test_few_clips_carry_a_warning_even_if_all_agree():
     (warning,) = run({"rgb": flat(2, 2, 1.4, 1.6), "fused": flat(2, 2, 1.0, 1.5)}).warnings
-    assert warning.startswith("V has fewer than 20 clips for rgb (4), fused (4): ")
+    assert warning.startswith("the holdout set has fewer than 20 clips for rgb (4), fused (4): ")
 
 
 def test_weights_from_many_clips_of_few_people_are_as_uncertain_as_from_few_clips():
