@@ -328,7 +328,8 @@ def _notes(
     for task in annotations.tasks:
         unlabelled = f"clips have no label for the task {task.name}, which is neither trained nor scored on them"
         notes += counted(manifest[task.column].null_count, unlabelled)
-        notes += class_notes(task, histogram[task.name])
+        # Only the lists of public datasets name their files by stems.
+        notes += class_notes(task, histogram[task.name], is_official=annotations.matched_by == "stem")
     return notes
 
 

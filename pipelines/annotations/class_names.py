@@ -81,10 +81,10 @@ def spellings(names: Sequence[str]) -> tuple[list[str], list[int]]:
     return list(positions), list(positions.values())
 
 
-def class_notes(task: Task, clips: Mapping[str, Mapping[str, int]]) -> list[str]:
+def class_notes(task: Task, clips: Mapping[str, Mapping[str, int]], *, is_official: bool = False) -> list[str]:
     """Return notes about classes that look alike, and about names that may stand for several labels or for none.
 
-    ``clips`` has the number of clips of each class, by split.
+    ``clips`` has the number of clips of each class, by split. Official annotations have no cells to correct.
 
     >>> class_notes(Task(name="a", kind="single", classes=("Dog", "dog", "NULL")), {})
     ["classes 'Dog' and 'dog' of a look alike; merge them if they are one",
@@ -116,12 +116,8 @@ def class_notes(task: Task, clips: Mapping[str, Mapping[str, int]]) -> list[str]
         if name not in unseen and (name in MAYBE_NO_VALUE or (name == "-1" and len(task.classes) > 2)):
             notes.append(f"{name!r} is taken as a class of {task.name}; leave the cell empty if the label is missing")
     if unseen:
-        notes.append(
-            SplitNote(
-                f"no training clip has these classes of {task.name}: {shorten(unseen)}; if a name means that the "
-                "label is unknown, leave the cell empty"
-            )
-        )
+        remedy = "" if is_official else "; if a name means that the label is unknown, leave the cell empty"
+        notes.append(SplitNote(f"no training clip has these classes of {task.name}: {shorten(unseen)}{remedy}"))
     return notes
 
 
