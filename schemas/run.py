@@ -279,6 +279,8 @@ class RunResult:
     environments: tuple[dict[str, str], ...] = ()
     """Versions and devices that trained the run.
     Empty for an ensemble, and in 0.3.0 and earlier releases."""
+    parameters: int | None = None
+    """Number of parameters of the model, also frozen ones, or of all models of an ensemble. None up to 0.16.0."""
     unfinished: str = ""
     """For the model of a checkpoint, a sentence that names the run and the epoch. Empty for a finished run."""
 

@@ -19,12 +19,14 @@ from gblend.api.evaluation import (
 from gblend.api.settings.gpus import require_device
 from gblend.api.tabular import Tabular
 from gblend.config import ComputeConfig
+from gblend.data.choose_window import Views
 from gblend.data.clip_index import read_index
 from gblend.errors import InputError
 from gblend.results.ablation import Ablation, AblationResult, compare_ablated
 from gblend.results.comparison import ComparisonResult
 from gblend.results.export import flat_table, write_csv
-from gblend.runs.evaluation_files import DIRECTORY, evaluation_path
+from gblend.results.views import fits_run
+from gblend.runs.evaluation_files import DIRECTORY, evaluation_path, read_evaluation
 from gblend.runs.finished_runs import FinishedRun, read_run
 from gblend.runs.identity.dataset_location import find_dataset, modalities_of_run
 from gblend.runs.noisy_weights import noise_rule_notes
@@ -130,6 +132,22 @@ def evaluate_ablation(
     write_csv(evaluation.csv_path, evaluation.table)
     write_json(path, evaluation.to_json())
     return evaluation
+
+
+def table_beside(comparison: ComparisonResult, *, split: str, views: Views, data: str) -> AblationResult | None:
+    """Return the table of an evaluation of all runs on their dataset, unless the verdict has it or no clip a label.
+
+    The verdict may be on test, on more windows, or on the labels that the runs had before a correction.
+    """
+    table, runs = comparison.table, comparison.runs
+    files = {run.directory: evaluation_path(run.directory, split, views) for run in runs}
+    evaluations = [*map(read_evaluation, files.values())]
+    has_protocol = table.split == split and table.windows.get(split, views) == views
+    if not any(each.clips for each in evaluations) or (has_protocol and all(map(fits_run, runs, evaluations))):
+        return None
+    groups = _groups_of(data or find_dataset(runs[0].directory, runs[0].config))
+    asked = Ablation(split=split, views=views, without=(), data="")
+    return compare_ablated(runs, asked, files=files, groups=groups, baseline=table.baseline, notes=())
 
 
 def _score_dataset(

@@ -9,7 +9,7 @@ from typing import TYPE_CHECKING, Any, Literal
 
 import pyarrow as pa
 
-from gblend.api.ablation import ComparisonEvaluation, evaluate_ablation
+from gblend.api.ablation import ComparisonEvaluation, evaluate_ablation, table_beside
 from gblend.api.evaluation import are_labelled_files, evaluate_runs, refuse_file_options
 from gblend.api.prediction_inputs import media_root
 from gblend.api.run import Run
@@ -20,7 +20,7 @@ from gblend.defaults import VIEWS
 from gblend.errors import InputError
 from gblend.report.defaults import CLIPS_PER_SPLIT, TITLE
 from gblend.report.freshness import update_report
-from gblend.results.ablation import Ablation
+from gblend.results.ablation import Ablation, AblationResult
 from gblend.results.comparison import ComparisonResult, compare_runs
 from gblend.results.export import CSV_FILE, flat_table, write_csv
 from gblend.results.table_columns import table_cells
@@ -54,12 +54,14 @@ class Comparison(Tabular):
         commands: Callable[[FinishedRun], list[str]] | None = None,
         advise: Callable[..., ComparisonResult] = lambda result, **_: result,
         unfinished: Sequence[str] = (),
+        asked: AblationResult | None = None,
     ) -> None:
         self.path = path
         """The comparison directory; of several, the first."""
         self.unfinished = tuple(unfinished)
         """Names of the runs in it that have not finished, and are left out."""
         self._result = advise(result)
+        self._asked = asked
         self._data = data
         self._commands = commands
         self._advise = advise
@@ -90,9 +92,10 @@ class Comparison(Tabular):
 
         ``val`` and ``test`` are mean scores by the main ``predictor``. ``val_fused`` and ``test_fused`` are those of
         the fused or only head, and ``difference`` is that of this head to the ``baseline``, ± ``difference_95``.
-        ``parameters`` counts those of a method's model, and is empty if that cannot be loaded.
+        ``parameters`` counts those of a method's model, and ``val_windows`` and ``test_windows`` the windows of a clip.
+        Columns such as ``test_top5`` have the other metrics, and ``test_central`` the score of one window.
         """
-        return flat_table(self._result.table, self._result.runs)
+        return flat_table(self._result.table, self._result.runs, self._result.views)
 
     def to_arrow(self) -> pa.Table:
         """Return `table`."""
@@ -107,7 +110,8 @@ class Comparison(Tabular):
 
         ``brief`` leaves the detailed table and the reasons out, as `gblend compare` does.
         """
-        return self._result.to_text(columns=columns, next_steps=self._next_steps or (), program=program, brief=brief)
+        text = self._result.to_text(columns=columns, next_steps=self._next_steps or (), program=program, brief=brief)
+        return text if self._asked is None else f"{text}\n\n{self._asked.to_text(columns=columns)}"
 
     def evaluate(
         self,
@@ -126,7 +130,8 @@ class Comparison(Tabular):
     ) -> "Comparison | ComparisonEvaluation":
         """Evaluate every run as `Run.evaluate` does, and return the comparison by these scores.
 
-        Later reports use them, too. `save` writes the table and the report again.
+        Later reports use them, too. `save` writes the table and the report again. If the verdict is on other scores,
+        ``print`` ends with a table of these.
 
         With ``without`` or other data, return a `ComparisonEvaluation`, whose files are in ``evaluation/``. Later
         reports do not change. Differences are to the baseline of this object, or else to that of ``table.json``.
@@ -169,13 +174,15 @@ class Comparison(Tabular):
             return evaluate_ablation(result, ablation, out=self.path, data=data, files=files, **options)
         runs = [read_run(run.directory) for run in result.runs]  # With the names and predictors of their own.
         evaluate_runs(runs, data=data, split=split, views=windows, precision=precision, compute=compute)
+        evaluated = compare_runs(result.runs, data=data, baseline=baseline, search_notes=result.search_notes)
         return Comparison(
-            compare_runs(result.runs, data=data, baseline=baseline, search_notes=result.search_notes),
+            evaluated,
             path=self.path,
             data=self._data,
             commands=self._commands,
             advise=partial(self._advise, data=data) if data else self._advise,
             unfinished=self.unfinished,
+            asked=table_beside(evaluated, split=split, views=windows, data=data),
         )
 
     def save(self, out: PathLike) -> None:
@@ -190,8 +197,8 @@ class Comparison(Tabular):
     def save_table(self, out: str) -> None:
         """Write only ``table.json``, ``table.csv`` and ``comparison.svg``."""
         require_writable_file(f"{out}/{TABLE_FILE}")
+        write_csv(f"{out}/{CSV_FILE}", self.table)  # First, because the former JSON file tells whose it is.
         write_json(f"{out}/{TABLE_FILE}", self.to_json())
-        write_csv(f"{out}/{CSV_FILE}", self.table)
         if figure := self._figure():
             write_text(f"{out}/{FIGURE_FILE}", figure)
 

@@ -48,7 +48,7 @@ from gblend.results.model_score import ModelScore, ScoreWarning
 from gblend.results.text_format import capitalize, decimal
 from gblend.runs.evaluation_files import evaluation_path
 from gblend.runs.finished_runs import FinishedRun, read_run
-from gblend.runs.fold_clips import clips_of_fold
+from gblend.runs.fold_clips import FoldClips, clips_of_fold
 from gblend.runs.identity.leaks import FileLeaks, file_leaks
 from gblend.runs.identity.seen_clips import ScoredClips, label_texts, tensor_keys
 from gblend.runs.identity.youtube_origins import segment_origins
@@ -116,18 +116,17 @@ def list_files(source: Any, media: MediaRoot, *, groups: str) -> LabelledFiles:
     return LabelledFiles(manifest=manifest, media=media, key=_key_of(manifest))
 
 
-def choose_files(listed: Manifest, run: FinishedRun, *, split: str) -> tuple[Manifest, str]:
-    """Return the clips to score, and a note if the run's fold should have chosen them and cannot.
+def choose_files(listed: Manifest, run: FinishedRun, *, split: str) -> tuple[Manifest, FoldClips]:
+    """Return the clips to score, and what the run's fold says about them.
 
     These are the clips of ``split`` in the run's fold, if the files have the ids of its dataset. Otherwise, they are
     those of ``split`` if the files define it. Without a test split, they are val, or else all clips.
     """
     manifest, table = copy.copy(listed), listed.table
-    of_fold = clips_of_fold(run, table, manifest.tasks, split=split, source="--data")
+    of_fold = clips_of_fold(run, "--data", table, split=split)
     if of_fold.clip_ids:
-        logger.info(f"the files are clips of the run's dataset, so {split} of its fold {run.result.fold} is scored")
         manifest.table = table.filter(pa.array([clip in of_fold.clip_ids for clip in table["clip_id"].to_pylist()]))
-        return manifest, ""
+        return manifest, of_fold
     given = {*table["split"].unique().to_pylist()} - {*DrawnSplits.of(table.schema).splits}
     split = "val" if split == "test" and given == {"train", "val"} else split
     if split in given and len(given) > 1:
@@ -137,7 +136,7 @@ def choose_files(listed: Manifest, run: FinishedRun, *, split: str) -> tuple[Man
         manifest.table = table.filter(pc.equal(table["split"], split))
     elif split not in given and split != "test":
         raise InputError(f"--split {split}: the files have no such split; leave it out")
-    return manifest, of_fold.note
+    return manifest, of_fold
 
 
 def default_path(run: str, source: Any, manifest: Manifest, *, split: str, views: Views) -> str:
@@ -256,18 +255,20 @@ def evaluate_files(
     views: Views,
     out: str,
     images: bool,
-    fold_note: str,
+    fold_clips: FoldClips,
 ) -> FileEvaluation:
     """Predict and score the clips of a manifest, and write the files of `FileEvaluation` unless ``out`` is empty.
 
-    ``fold_note`` is that of `choose_files`.
+    ``fold_clips`` is that of `choose_files`.
     """
     trained = model.trained
     table = manifest.table
     tasks = trained.inputs.by_key
     predicted = predict_labelled(manifest, media, model, job, views=views)
-    unseen, notes = _unseen_clips(predicted), predicted.notes
-    leaks = replace(predicted.leaks, doubts=(*filter(None, [fold_note]), *predicted.leaks.doubts))
+    unseen = _unseen_clips(predicted)
+    scored = max(int(task.counted.any(axis=0).sum()) for task in unseen.outputs.values())
+    notes = [*fold_clips.notes(scored=scored), *predicted.notes]
+    leaks = replace(predicted.leaks, doubts=(*filter(None, [fold_clips.doubt]), *predicted.leaks.doubts))
     is_known = leaks.is_seen
 
     score = partial(model_scores, config=config, tasks=tasks)

@@ -14,6 +14,7 @@ from gblend.results.ablation import Ablation
 from gblend.runs.evaluation import main_predictions
 from gblend.runs.evaluation_files import SplitScores, clip_scores_path
 from gblend.runs.finished_runs import FinishedRun
+from gblend.runs.fold_clips import FoldClips
 from gblend.runs.trained_network import in_precision, load_source
 from gblend.scoring.clip_scores import ClipScores, write_clip_scores
 from gblend.scoring.predictors import score_heads, score_predictors
@@ -34,15 +35,15 @@ def file_scorer(
     chosen = {fold: choose_files(files.manifest, run, split=ablation.split) for fold, run in first_runs.items()}
 
     def score(run: FinishedRun, out: str) -> None:
-        manifest, note = chosen[run.result.fold]
+        manifest, of_fold = chosen[run.result.fold]
         with closing(LoadedModel(in_precision(load_source(run.directory), precision), device=device)) as model:
-            write_json(out, to_json(_score(manifest, files, model, ablation, note=note, out=out)))
+            write_json(out, to_json(_score(manifest, files, model, ablation, fold_clips=of_fold, out=out)))
 
     return score
 
 
 def _score(
-    manifest: Manifest, files: LabelledFiles, model: LoadedModel, ablation: Ablation, *, note: str, out: str
+    manifest: Manifest, files: LabelledFiles, model: LoadedModel, ablation: Ablation, *, fold_clips: FoldClips, out: str
 ) -> SplitScores:
     trained, views = model.trained, ablation.views
     predicted = predict_labelled(manifest, files.media, model, decode_job(trained, limits=LIMITS), views=views)
@@ -58,7 +59,8 @@ def _score(
         raise JobError(f"{trained.directory}: {predicted.why_no_score}")
     write_clip_scores(clip_scores_path(out), clips, main_predictions(trained.result, clips.outputs))
     warnings = [warning.text for key in clips.tasks for warning in predicted.left_out_warnings(key)]
-    notes = [note, predicted.leaks.note, *predicted.leaks.doubts, *warnings, *predicted.notes, predicted.unread_note]
+    notes = [*fold_clips.notes(scored=scored), fold_clips.doubt]
+    notes += [predicted.leaks.note, *predicted.leaks.doubts, *warnings, *predicted.notes, predicted.unread_note]
     return SplitScores(
         run=trained.directory,
         method=trained.result.method,

@@ -89,13 +89,13 @@ class EvaluationMixin(RunModels):
             device = device_for_files(compute, missing=missing, without=without)
             require_device(device, may_be_remote=False)
             media = media_root(videos, follow_links=follow_links, frame_rate=frame_rate)
-            files, note = choose_files(list_files(data, media, groups=groups).manifest, self._finished, split=split)
+            files, of_fold = choose_files(list_files(data, media, groups=groups).manifest, self._finished, split=split)
             out = choose_output(out, default_path(self.path, data, files, split=split, views=windows))
             model = LoadedModel(replace(self._read_model("", precision), predicts_alone=True), device=device)
             job = decode_job(model.trained, limits=LIMITS)
             with closing(model):
                 return evaluate_files(
-                    files, media, model, job, self.config, views=windows, out=out, images=images, fold_note=note
+                    files, media, model, job, self.config, views=windows, out=out, images=images, fold_clips=of_fold
                 )
         refuse_file_options(
             videos=videos, groups=groups, follow_links=follow_links, frame_rate=frame_rate, images=images

@@ -82,10 +82,10 @@ def discard_outdated(root: str, clips: RunData, config: TrainConfig, *, is_rewri
             _discard_run(root, f"{RUNS}/{RunSpec(method=method, seed=seed).name}")
     _discard_run(root, FINAL)
     delete_own(f"{root}/{FOLDS}", FOLD_FILE)
-    for name in (TABLE_FILE, FIGURE_FILE):
-        delete(f"{root}/{name}")
     if is_exported(f"{root}/{CSV_FILE}"):
         delete(f"{root}/{CSV_FILE}")
+    for name in (TABLE_FILE, FIGURE_FILE):
+        delete(f"{root}/{name}")
     return update_settings(root, clips=now, short_epochs=True, optional_audio=True, seeds=(0,))
 
 

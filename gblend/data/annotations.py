@@ -2,7 +2,7 @@
 
 import re
 from collections import Counter
-from collections.abc import Collection, Sequence
+from collections.abc import Sequence
 from dataclasses import dataclass, replace
 from functools import lru_cache
 
@@ -101,6 +101,15 @@ def with_annotations(data: str, info: DatasetInfo, file: str) -> DatasetInfo:
     return replace(info, annotations=file, tasks=tasks, counts=counts, shards=shards, present={}, columns_in_use=False)
 
 
+def former_annotations(data: str, info: DatasetInfo, file: str) -> DatasetInfo | None:
+    """Return what `read_annotations` needs for a former table, whose shards may be gone; None if the table is gone."""
+    if file == info.annotations:
+        return info
+    if not exists(f"{data.rstrip('/')}/{require_annotations_name(file)}"):
+        return None
+    return replace(info, annotations=file, tasks=decode_tasks(_read_table(data, file).schema.metadata, what=file))
+
+
 def is_usable_table(data: str, file: str) -> bool:
     """Whether a dataset can still be read with this table of annotations."""
     try:
@@ -157,20 +166,6 @@ def read_folds(data: str, info: DatasetInfo, column: str) -> Folds:
     )
 
 
-def fold_of_run(data: str, info: DatasetInfo, fold: str, heldout: Collection[str] | None) -> str:
-    """Return the run's fold if it was trained on this dataset, and otherwise an empty string.
-
-    ``heldout`` are the ids of V, which come from the training folds; None if they are unknown. The splits of their
-    dataset do not count: the run may have trained on its test clips. All clips of another dataset are new.
-    """
-    if not fold or not info.annotations:
-        return ""
-    table = read_annotations(data, info)
-    is_other = heldout is not None and set(heldout).isdisjoint(table["clip_id"].to_pylist())
-    column = fold.partition("=")[0]
-    return fold if not is_other and (column in table.column_names or DRAWN_FOLDS.fullmatch(column)) else ""
-
-
 def rows_by_shard(annotations: pa.Table) -> dict[str, pa.Table]:
     """Return the annotations of the stored clips, per shard and sorted by row."""
     chosen = pc.equal(annotations["ledger.status"], "ok")
@@ -217,24 +212,6 @@ def _drawn_folds(data: str, file: str, label_columns: tuple[str, ...], count: in
             of_clip.update((name, each) for each in classes)
     fold_of = dict(zip(rows.tolist(), map(str, group_folds(labels, groups, count, seed=0)), strict=True))
     return tuple(map(fold_of.get, range(len(table))))
-
-
-def require_same_draw(data: str, info: DatasetInfo, fold: str, *, former_file: str) -> None:
-    """Raise `InputError` if drawn folds have changed since a run's annotations, ``former_file``."""
-    column = fold.partition("=")[0]
-    if not DRAWN_FOLDS.fullmatch(column) or former_file == info.annotations:
-        return
-
-    def folds_by_clip(info: DatasetInfo) -> dict[str, str | None]:
-        table = read_annotations(data, info)
-        return dict(zip(table["clip_id"].to_pylist(), fold_texts(table, column, info, data=data), strict=True))
-
-    has_former = exists(f"{data.rstrip('/')}/{former_file}")
-    if not has_former or folds_by_clip(with_annotations(data, info, former_file)) != folds_by_clip(info):
-        raise InputError(
-            f"the clips or labels of {data} have changed since the run's fold {fold} was drawn, so it would now have "
-            "training clips; repeat `gblend compare --folds` with another --out, best with a column of folds"
-        )
 
 
 def fold_texts(annotations: pa.Table, column: str, info: DatasetInfo, *, data: str) -> Sequence[str | None]:

@@ -62,16 +62,20 @@ def open_split(
     missing: Literal["zero", "drop", "keep"],
     unlabelled: Literal["drop", "keep", "allow"] = "drop",
     fold: str = "",
+    clip_ids: Collection[str] | None = None,
     tasks: Mapping[str, Task] | None = None,
 ) -> Split:
     """Open a split, and leave out the clips that cannot be used. It is an error if none is left.
 
     With the policy ``zero`` for ``missing`` modalities, a clip needs at least one of them, with ``drop`` all, and with
     ``keep`` none. ``unlabelled`` clips have no label for any task; with ``allow``, all clips may be left out for that.
-    ``fold`` is the one to test on, as "COLUMN=VALUE". ``tasks`` are those of a model, by key: labels are translated
-    to its classes by their names.
+    ``fold`` is the one to test on, as "COLUMN=VALUE". With ``clip_ids``, the split has these clips, from all splits of
+    the dataset. ``tasks`` are those of a model, by key: labels are translated to its classes by their names.
     """
-    stored = read_index(data, info, split, modalities, fold=fold)
+    if clip_ids is None:
+        stored = read_index(data, info, split, modalities, fold=fold)
+    else:
+        stored = _read_clips(data, info, clip_ids, modalities)
     unknown: tuple[LeftOut, ...] = ()
     if tasks is not None:
         stored, unknown = translate_clips(stored, tasks_by_key(info.tasks), tasks)
@@ -79,6 +83,17 @@ def open_split(
     if not len(opened.clips) and not (unlabelled == "allow" and not stored.labelled().any()):
         raise InputError(_why_empty(split, opened, unknown, missing))
     return replace(opened, left_out=(*unknown, *opened.left_out))
+
+
+def _read_clips(
+    data: str | ShardFiles, info: DatasetInfo, clip_ids: Collection[str], modalities: tuple[str, ...]
+) -> ClipIndex:
+    batches = [read_index(data, info, split, modalities).to_arrow() for split in info.splits]
+    index = ClipIndex.from_arrow(pa.Table.from_batches(batches).combine_chunks().to_batches()[0])
+    is_chosen = np.array([clip in clip_ids for clip in index.clip_ids])
+    if not is_chosen.any():
+        raise InputError(f"none of the {len(clip_ids)} clips of the run's fold could be stored; see `gblend inspect`")
+    return index.take(is_chosen)
 
 
 def choose_clips(

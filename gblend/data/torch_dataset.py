@@ -82,6 +82,8 @@ class ClipDataset(Dataset[dict[str, Any]]):
             window.
     """
 
+    _clip_ids: frozenset[str] | None = None
+
     def __init__(
         self,
         data: str | os.PathLike[str],
@@ -113,7 +115,9 @@ class ClipDataset(Dataset[dict[str, Any]]):
         compute = ComputeConfig(cache_dir=cache_dir, cache_gib=cache_gib)
         cache = ShardCache(compute.cache_dir, limit_bytes=int(compute.cache_gib * GIB), sharers=LOADERS)
         files = ShardFiles.by_checked_ranges(path)
-        opened = open_split(files, info, split, selected, missing=missing, unlabelled=unlabelled, fold=fold)
+        opened = open_split(
+            files, info, split, selected, missing=missing, unlabelled=unlabelled, fold=fold, clip_ids=self._clip_ids
+        )
         files = ShardFiles.for_reading(path, info, selected, cache, opened.clips.shards.counts())
         self._clips = StoredClipDataset(
             opened.clips,
@@ -223,6 +227,14 @@ class ClipDataset(Dataset[dict[str, Any]]):
             if name == "waveform" or values[0].ndim > 1
         }
         return batch
+
+
+class ChosenClips(ClipDataset):
+    """A `ClipDataset` whose split has the clips with some ids, unless these are None."""
+
+    def __init__(self, data: str, *, clip_ids: frozenset[str] | None, **options: Any) -> None:
+        self._clip_ids = clip_ids
+        super().__init__(data, **options)
 
 
 def for_network(

@@ -22,6 +22,7 @@ from gblend.process.invocation import current_invocation
 from gblend.recipes import RECIPES, UNTIL_LEARNED, small_cpu
 from gblend.runs.finished_runs import FinishedRun
 from gblend.runs.identity.run_files import ANNOTATIONS, ANNOTATIONS_FILE, PREDICT_BY
+from gblend.runs.identity.same_splits import has_training_clips_of
 from gblend.runs.identity.same_work import CODE_KEYS
 from gblend.runs.identity.starting_weights import WEIGHT_CHECKSUMS
 from gblend.runs.source_run import HOLDOUT_SETTINGS, INHERITED, STANDARDIZED
@@ -120,6 +121,9 @@ def _read_by(methods: Sequence[str], changed: dict[str, Any], config: Mapping[st
 SMALL_SHARE = 0.05
 """Share of the training clips that is enough to join heads."""
 
+MIN_FURTHER_CLIPS = 0.05
+"""A smaller holdout set is worth another training if that gets this fraction of further clips."""
+
 EXAMPLE_IMAGE = "photo.jpg"
 """Name of an image in commands for users."""
 
@@ -130,15 +134,15 @@ EVERY = ("--stride-s", "0.5")
 def next_commands(run: FinishedRun, *, data: str, out: str, compute: ComputeConfig) -> list[str]:
     """Return the command that trains the model of a run on more clips, and the command that uses the new model.
 
-    On features, the new model's method is `Average`. Otherwise, the run itself is used if it has trained on all
-    training clips, or if its recipe is custom. ``out`` is the directory of the new model.
+    On features, the new model's method is `Average`. The run itself is used if the new model would be no better, or if
+    its recipe is custom. ``out`` is the directory of the new model.
     """
-    method = name_in_row(run.result.method)
-    if averaged := _average_flags(run, data):
+    method, final = name_in_row(run.result.method), final_settings(run, data)
+    if averaged := _average_flags(run, final):
         train = ["gblend", "train", run.config[BASE_RECIPE], "--data", data, "--out", out, *averaged]
         return [shlex.join([*train, *compute_flags(compute)]), use_command(run, directory=out, data=data)]
     is_final = run.config.get("blend", {}).get("holdout_share") == 0.0 and not run.result.fold
-    flags = None if is_final else changed_flags(final_settings(run, data), [method])
+    flags = None if is_final or _repeats(run, final, data) else changed_flags(final, [method])
     if flags is None:
         beside = f"{out.rpartition('/')[0]}/runs/{run.name}"  # As the user spells the comparison.
         return [use_command(run, directory=beside if absolute(beside) == run.directory else run.directory, data=data)]
@@ -149,31 +153,44 @@ def next_commands(run: FinishedRun, *, data: str, out: str, compute: ComputeConf
     ]
 
 
-def _average_flags(run: FinishedRun, data: str) -> list[str]:
+def _repeats(run: FinishedRun, final: Mapping[str, Any], data: str) -> bool:
+    """Whether the `final_settings` would train the model of the run again, on the same clips."""
+    own = with_defaults(run.config) | {PREDICT_BY: final[PREDICT_BY], ANNOTATIONS_FILE: ""}
+    if not run.result.excluded_clips.get("train"):  # So a single modality has no further clips.
+        own["modalities"] = final["modalities"]
+    if any(own[name] != value for name, value in final.items()):
+        return False
+    info = find_dataset_info(data)
+    return info is None or has_training_clips_of(run, data, info)
+
+
+def _average_flags(run: FinishedRun, final: Mapping[str, Any]) -> list[str]:
     """Return the flags for `Average` on train and val, which on features is better than the best run of a comparison.
 
     There are no flags if that run has a custom method, a source run, fitted heads or a single modality, which the
-    average lacks.
+    average lacks, or if it is that average.
     """
     method = name_in_row(run.result.method)
     settings = with_defaults(run.config)
     modalities = settings["modalities"]
     if settings[BASE_RECIPE] != "features" or settings["model"]["tensor_encoder"] != "mlp" or is_custom(method):
         return []
+    if method == Average().name and settings["blend"]["refit_on"] != "none" and not run.result.fold:
+        return []
     if settings["init"] or settings["model"]["head_init"] == "regression":
         return []
     if any(name in STORED_MODALITIES for name in modalities) or (modality_of_row(method) and len(modalities) > 1):
         return []
-    flags = changed_flags({**final_settings(run, data), PREDICT_BY: FUSED}, [Average().name])
+    flags = changed_flags({**final, PREDICT_BY: FUSED}, [Average().name])
     return [] if flags is None else ["--method", Average().name, "--blend.refit-on", "val", *flags]
 
 
 def final_settings(run: FinishedRun, data: str) -> dict[str, Any]:
-    """Return the settings of the final model: a comparison run's settings, but with a smaller V if possible.
+    """Return the settings of the final model: a comparison run's settings, with a smaller holdout set if possible.
 
     Models on images train until val stops improving, if the comparison had the epochs of its recipe. Only methods
-    that estimate loss weights, and early stopping, need a large V. Other methods only fit the combination of their
-    heads on V. The new model learns from today's annotations, in the splits of the dataset instead of folds, and
+    that estimate loss weights, and early stopping, need a large one. Other methods only fit the combination of their
+    heads on it. The new model learns from today's annotations, in the splits of the dataset instead of folds, and
     predicts with the predictor that was compared.
     """
     settings = {**with_defaults(run.config), ANNOTATIONS_FILE: "", PREDICT_BY: run.result.predict_by, "fold": ""}
@@ -205,7 +222,9 @@ def final_settings(run: FinishedRun, data: str) -> dict[str, Any]:
         modalities = resolve_modalities(data_set, tuple(settings["modalities"]))
         index = open_split(data, data_set, "train", modalities, missing=settings["missing"]).clips  # Those of V, too.
         share = max(SMALL_SHARE, math.ceil(100 * MIN_CLIPS / max(1, len(index.groups))) / 100)
-        if share < blend["holdout_share"]:
+        clips, limit = len(index), blend["holdout_max_clips"] or math.inf
+        before, after = (min(limit, each * clips) for each in (blend["holdout_share"], share))
+        if before - after >= MIN_FURTHER_CLIPS * (clips - before):
             hold_out(strata(index), index.groups, share, seed=blend["holdout_seed"])
             settings["blend"] = {**blend, "holdout_share": share}
     except (ValueError, OSError):  # The dataset is not there, or has no groups that are small enough.

@@ -79,7 +79,7 @@ def report_on(
             notes.append(f"The predictions for the sample clips are left out: {error}.")
     if summary is not None and has_outputs and len(runs) == 1 and comparison.table.clips:
         try:
-            mistakes = load_mistakes(runs[0], path, split=comparison.table.split)
+            mistakes = load_mistakes(runs[0], path, split=comparison.predicted_split)
         except (ValueError, OSError) as error:
             notes.append(f"The clips of the mistakes are left out: {error}.")
     return render_report(

@@ -5,13 +5,12 @@ from dataclasses import dataclass, replace
 import numpy as np
 
 from gblend.data.shard_reader import ClipReader
-from gblend.data.split import open_split
 from gblend.data.stored_clip import StoredClip
 from gblend.report.model_report import ShownClip, WrongClip, wrong_clips
 from gblend.report.previews import Previews
 from gblend.results.mistakes import JudgedClips
 from gblend.runs.finished_runs import FinishedRun, main_prediction
-from gblend.runs.identity.dataset_location import modalities_of_run
+from gblend.runs.fold_clips import open_as_run
 from gblend.runs.trained_network import stored_inputs
 from gblend.schemas.heads import FUSED, tasks_by_key
 from gblend.schemas.run import OUTPUTS_FILE
@@ -37,9 +36,7 @@ class TaskMistakes:
 def load_mistakes(run: FinishedRun, data: str, *, split: str) -> list[TaskMistakes]:
     """Return the mistakes of every task whose clips and labels in the dataset are still those that were scored."""
     info, inputs = read_dataset_info(data), stored_inputs(run.directory)
-    modalities = modalities_of_run(run.directory, run.config, info)
-    missing, fold = run.config.get("missing", "drop"), run.result.fold
-    index = open_split(data, info, split, modalities, missing=missing, unlabelled="allow", fold=fold).clips
+    index = open_as_run(run, data, info, split)
     clip_ids = list(index.clip_ids)
     media = tuple(name for name in ("rgb", "waveform") if name in info.features.modalities)
     reader = ClipReader(data, info, media) if media else None

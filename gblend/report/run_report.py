@@ -4,6 +4,7 @@ All its findings are computed in `gblend.results`.
 """
 
 from collections.abc import Sequence
+from dataclasses import replace
 from typing import Any
 
 from markupsafe import Markup
@@ -183,7 +184,8 @@ def _figures(
     shown = [run.directory for run in runs if run.directory and run.result.method == method]
     inputs = stored_inputs(shown[0]) if shown else None
     tasks = tasks_by_key(() if summary is None else summary.tasks) if inputs is None else inputs.by_key
-    by_task = [(table, tasks[table.task].classes if table.task in tasks else None) for table in tables[1:] or tables]
+    predicted = [replace(table, split=comparison.predicted_split) for table in tables[1:] or tables]
+    by_task = [(table, tasks[table.task].classes if table.task in tasks else None) for table in predicted]
     # All tasks show the same method, the best one.
     joint = best_joint_method(main)
     gains = (load_gains(runs, table, classes, joint=joint) for table, classes in by_task)

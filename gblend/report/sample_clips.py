@@ -33,7 +33,7 @@ from gblend.report.page import panel
 from gblend.results.choice import best_method
 from gblend.results.comparison import ComparisonResult
 from gblend.runs.finished_runs import FinishedRun, predictions_of
-from gblend.runs.identity.dataset_location import modalities_of_run
+from gblend.runs.fold_clips import open_as_run
 from gblend.schemas import DatasetInfo, Task
 from gblend.schemas.heads import head_name, tasks_by_key
 from gblend.schemas.run import HOLDOUT_FILE, OUTPUTS_FILE
@@ -211,16 +211,12 @@ def predicting_run(comparison: ComparisonResult) -> FinishedRun | None:
 def load_predictions(run: FinishedRun, data: str, samples: Sequence[SampleClip]) -> SamplePredictions:
     """Read the stored predictions of a run for the sample clips, which come from the dataset ``data``."""
     info = read_dataset_info(data)
-    modalities = modalities_of_run(run.directory, run.config, info)
-    missing = run.config.get("missing", "drop")
     predictions: dict[str, list[HeadPrediction]] = {}
     sample_ids, trained_on = {sample.clip_id for sample in samples}, set[str]()
     # With a fold, the run has splits of its own.
     for split in ("train", "val", "test") if run.result.fold else dict.fromkeys(sample.split for sample in samples):
         # The clips that the run was trained or scored on, in the same order. There may be none.
-        index = open_split(
-            data, info, split, modalities, missing=missing, unlabelled="allow", fold=run.result.fold
-        ).clips
+        index = open_as_run(run, data, info, split)
         if split == "train":
             is_heldout = index.clip_ids.is_in(read_json(f"{run.directory}/{HOLDOUT_FILE}"))
             trained_on = set(index.take(~is_heldout & index.clip_ids.is_in(sample_ids)).clip_ids)

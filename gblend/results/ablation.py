@@ -3,25 +3,24 @@
 Its scores are those that `gblend evaluate` has stored for each run. The controls are still chosen on val.
 """
 
-import re
+import math
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, replace
 from typing import Any
 
 from gblend.data.choose_window import Views
-from gblend.methods import label_of_row, method_order
+from gblend.methods import label_of_row
 from gblend.methods.names import variant_legend
 from gblend.results.baseline import with_baseline
 from gblend.results.comparison import without_empty_folds
 from gblend.results.comparison_table import comparison_tables
 from gblend.results.differences import Differences
 from gblend.results.predictor_scores import PredictorRow, predictor_rows
-from gblend.results.run_notes import without_diverged_scores
 from gblend.results.stored_predictions import StoredPredictions
 from gblend.results.table import ComparisonTable
 from gblend.results.table_columns import columns_to_text, difference_column, verdict_caption, verdict_columns
 from gblend.results.text_format import join_words, wrapped
-from gblend.results.views import reads_windows, with_scores
+from gblend.results.views import reads_windows, shared_notes, with_evaluation
 from gblend.runs.evaluation_files import SplitScores, read_evaluation
 from gblend.runs.finished_runs import FinishedRun
 from gblend.schemas.run import RunResult
@@ -43,7 +42,7 @@ class Ablation:
     def title(self) -> str:
         """The ablation in words."""
         parts = [f"on {self.data}"] * bool(self.data) + [f"without {name}" for name in self.without]
-        return f"Scores {join_words(parts)}"
+        return f"Scores {join_words(parts)}" if parts else f"Scores on {self.split}, with today's clips and labels"
 
 
 @dataclass(frozen=True, kw_only=True, slots=True)
@@ -108,38 +107,32 @@ def compare_ablated(
     return AblationResult(
         ablation=ablation,
         runs=tuple(runs),
-        tables=tuple(replace(_without_choice(table), windows=windows) for table in tables),
+        tables=tuple(replace(_without_choice(_as_ablated(table, ablation)), windows=windows) for table in tables),
         predictors=tuple(predictor_rows(results, table) for table in tables),
-        notes=(*notes, *tables[0].predictor_notes, *_shared_notes(runs, evaluations)),
+        notes=(*notes, *tables[0].predictor_notes, *shared_notes(runs, [each.notes for each in evaluations])),
     )
 
 
 def _ablated(run: FinishedRun, scores: SplitScores) -> RunResult:
     """Return a run with the scores of an evaluation, and beside them only its own scores on val."""
-    result = without_diverged_scores(replace(run, result=with_scores(run.result, scores)))
+    result = with_evaluation(run, run.result, scores)
     return change_scores(result, lambda by_split: {s: of for s, of in by_split.items() if s in ("val", scores.split)})
+
+
+def _as_ablated(table: ComparisonTable, ablation: Ablation) -> ComparisonTable:
+    """Remove the scores on training clips if a modality is hidden, because they had all modalities."""
+    if not ablation.without:
+        return table
+    rows = (replace(row, training=replace(row.training, score=math.nan, clips=0.0)) for row in table.rows)
+    return replace(table, rows=tuple(rows))
 
 
 def _without_choice(table: ComparisonTable) -> ComparisonTable:
     """Remove what a recommendation rests on. Scores on val are not ablated, unless they are the table's own."""
     rows = [replace(row, val_difference=None, gain_over_unimodal=None) for row in table.rows]
     if table.split != "val":
-        rows = [replace(row, val={}, plain_val_score=float("nan"), clips={**row.clips, "val": 0}) for row in rows]
+        rows = [
+            replace(row, val={}, val_others={}, plain_val_score=float("nan"), clips={**row.clips, "val": 0})
+            for row in rows
+        ]
     return replace(table, rows=tuple(rows), best_on_val=None)
-
-
-def _shared_notes(runs: Sequence[FinishedRun], evaluations: Sequence[SplitScores]) -> list[str]:
-    """Return the notes of the evaluations with the methods that have them. Those that differ in numbers are one."""
-    alike: dict[str, list[tuple[FinishedRun, str]]] = {}
-    for run, evaluation in zip(runs, evaluations, strict=True):
-        for note in evaluation.notes:
-            alike.setdefault(re.sub(r"\d+", "", note), []).append((run, note))
-    notes = []
-    for shared in alike.values():
-        run, note = shared[0]
-        methods = (
-            "all methods" if len(shared) >= len(runs) else ", ".join(method_order(r.result.method for r, _ in shared))
-        )
-        example = "" if all(text == note for _, text in shared) else f", as in {run.name}"
-        notes.append(f"For {methods}{example}: {note}")
-    return notes

@@ -5,11 +5,10 @@
 
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, replace
-from typing import Any
+from typing import Any, Literal
 
 import numpy as np
 
-from gblend.data.choose_window import CENTRAL
 from gblend.methods import label_of_row
 from gblend.methods.average import Average
 from gblend.methods.names import variant_legend
@@ -24,10 +23,12 @@ from gblend.results.table import ComparisonTable
 from gblend.results.table_columns import columns_to_text, table_to_text, verdict_caption, verdict_columns, views_columns
 from gblend.results.text_format import LOG_COLUMNS, wrap_name, wrapped
 from gblend.results.views import ViewScores, with_evaluations
+from gblend.runs.evaluation_files import clip_scores_path
 from gblend.runs.finished_runs import FinishedRun
 from gblend.runs.noisy_weights import noise_rule_notes
 from gblend.schemas.heads import branch_of, task_key_of
 from gblend.schemas.run import OUTPUTS_FILE, HeadScore, RunResult, ScoresBySplit
+from gblend.scoring.clip_scores import read_clip_scores
 from gblend.scoring.compared_by import change_scores
 from gblend.scoring.guessing import Guess, guess
 from gblend.scoring.head_metrics import ACCURACY, BALANCED_ACCURACY, F1
@@ -63,6 +64,11 @@ class ComparisonResult:
     def table(self) -> ComparisonTable:
         """The main table."""
         return self.tables[0]
+
+    @property
+    def predicted_split(self) -> Literal["test", "val"]:
+        """The split of figures on single clips. Runs have no predictions for one that was added after the training."""
+        return self.table.split if any(self.table.split in run.result.scores for run in self.runs) else "val"
 
     def run_of(self, method: str | None) -> FinishedRun | None:
         """Return the first run of a method, or None."""
@@ -137,14 +143,14 @@ def compare_runs(
     """
     evaluated = with_evaluations(runs)
     results = without_empty_folds(evaluated.results)
-    stored = StoredPredictions(runs, windows=evaluated.views, data=data)
+    stored = StoredPredictions(runs, windows=evaluated.views, data=data, evaluations=evaluated.added)
     with stored.reading() as read:
         differences = Differences(read)
         tables = comparison_tables(results, finished=runs, differences=differences)
         tables = tuple(with_baseline(table, results, baseline, differences) for table in tables)
     tables = tuple(replace(table, windows=evaluated.views) for table in tables)
-    val_guess = guess_of(runs, replace(tables[0], split="val")) if len(tables[0].rows) > 1 else None
-    advice = advise(tables[0], guess_of(runs, tables[0]), val_guess=val_guess)
+    val_guess = guess_of(runs, replace(tables[0], split="val"), evaluated.added) if len(tables[0].rows) > 1 else None
+    advice = advise(tables[0], guess_of(runs, tables[0], evaluated.added), val_guess=val_guess)
     data_notes = []
     if data or len(runs) > 1:  # A single run is described by its own files, unless its dataset is given.
         data_notes += stored.fold_notes(tables[0].split, {table.task: table.metric for table in tables})
@@ -158,8 +164,6 @@ def compare_runs(
         dropout = max(r.config.get("modality_dropout", 0.0) for r in runs if r.result.method == advice.method)
         central = without_empty_folds([without_diverged_scores(run) for run in runs])
         left = left_without(central, tables[0], advice.method, modality_dropout=dropout)
-        if left and tables[0].windows.get(tables[0].split, CENTRAL) != CENTRAL:
-            left += " These scores are those of the central window."
         advice = replace(advice, reasons=(*advice.reasons, *filter(None, [left])))
     if advice.method is not None and (cut := sum(map(was_still_improving, trained))):
         more = f"In {cut} of {len(trained)} runs, the epochs ended before the patience did, so more of them may gain."
@@ -209,8 +213,10 @@ def _lacks_classes(heads: Mapping[str, HeadScore], name: str) -> bool:
     return all(score.lacks_classes for score in by_task or [heads[name]])
 
 
-def guess_of(runs: Sequence[FinishedRun], table: ComparisonTable) -> Guess | None:
-    """Return what guessing reaches on the clips of the table's split.
+def guess_of(
+    runs: Sequence[FinishedRun], table: ComparisonTable, added: Mapping[tuple[str, str], str] | None = None
+) -> Guess | None:
+    """Return what guessing reaches on the clips of the table's split. ``added`` is that of `EvaluatedRuns`.
 
     None if a multi-label task is averaged with others, and if no run has stored labels that can be scored. Folds whose
     clips have none of the classes count neither here nor in the scores.
@@ -220,10 +226,15 @@ def guess_of(runs: Sequence[FinishedRun], table: ComparisonTable) -> Guess | Non
     by_fold: dict[str, np.ndarray] = {}
     # A unimodal run has fewer clips if some lack its modality.
     for run in sorted(runs, key=lambda run: -getattr(run.result.primary_score(table.split), "count", 0)):
-        path = f"{run.directory}/{OUTPUTS_FILE}"
+        evaluation = (added or {}).get((run.directory, table.split), "")
+        path = clip_scores_path(evaluation) or f"{run.directory}/{OUTPUTS_FILE}"
         if run.result.fold in by_fold or not run.directory or not exists(path):
             continue
-        tasks = [load_outputs(path, task, split=table.split).get(table.split) for task in table.scored_tasks]
+        if evaluation:
+            clips = read_clip_scores(path)
+            tasks = [clips.labelled(clips.outputs).get(task) for task in table.scored_tasks]
+        else:
+            tasks = [load_outputs(path, task, split=table.split).get(table.split) for task in table.scored_tasks]
         labels = _joint_labels([outputs for outputs in tasks if outputs is not None])
         if labels is not None and (labels.ndim == 1 or labels.any()):
             by_fold[run.result.fold] = labels

@@ -129,6 +129,7 @@ def _method_row(
         test=_scores_by_head(of_method, "test", primary),
         val=_scores_by_head(of_method, "val", primary),
         others=_other_metrics(of_method, split),
+        val_others=_other_metrics(of_method, "val"),
         differences={name: gain for name, gain in gains.items() if gain is not None},
         val_difference=val_difference,
         plain_score=_mean(scores_by(plain_predictor, of_method, split=split)),

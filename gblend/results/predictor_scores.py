@@ -9,6 +9,7 @@ from collections import defaultdict
 from collections.abc import Sequence
 from dataclasses import dataclass
 
+from gblend.data.choose_window import CENTRAL
 from gblend.data.split import MODALITY_TEXTS
 from gblend.methods import label_of_row, method_of_row, method_order
 from gblend.methods.average import Average
@@ -74,8 +75,9 @@ def left_without(
 
     If some clips have only one modality, nothing is left of them without it. The score on the others is not reported,
     because they may be easier. Empty for runs that do not tell. ``modality_dropout`` is the setting of the runs.
+    These scores are those of the training, and so of the central window.
     """
-    runs = [run for run in results if run.method == method and run.without]
+    runs = [run for run in results if run.method == method and run.without and table.split in run.scores]
     if not runs:
         return ""
     complete = [run.primary_score(table.split, table.task) for run in runs]
@@ -99,7 +101,8 @@ def left_without(
     (first, values), *others = left.items()
     parts = [f"without {name} {decimal(spread(of).mean)}" for name, of in others]
     reaches = f"{label_of_row(method)} {verb_form(method, 'reaches', 'reach')} {decimal(spread(values).mean)}"
-    sentence = f"Without {first}, {join_words([f'{reaches} {table.metric_label}', *parts])}."
+    window = "" if table.windows.get(table.split, CENTRAL) == CENTRAL else ", by the central window"
+    sentence = f"Without {first}, {join_words([f'{reaches} {table.metric_label}', *parts])}{window}."
     loss = spread(score.value for score in complete if score).mean - min(spread(of).mean for of in left.values())
     if loss < LARGE_LOSS or has_solver or found.is_ensemble or modality_dropout > 0:
         return sentence

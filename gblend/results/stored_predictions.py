@@ -10,14 +10,13 @@ import numpy as np
 from gblend.data.choose_window import CENTRAL, Views
 from gblend.data.clip_index import ClipIndex
 from gblend.data.fold_notes import fold_notes, rare_class_notes
-from gblend.data.split import open_split
 from gblend.errors import InputError, StoreError
 from gblend.process.progress import progress
 from gblend.results.differences import ClipPredictions, Scoring
 from gblend.runs.evaluation_files import SplitScores, clip_scores_path, evaluation_path
 from gblend.runs.finished_runs import FinishedRun
-from gblend.runs.fold_clips import as_trained
-from gblend.runs.identity.dataset_location import find_dataset, modalities_of_run
+from gblend.runs.fold_clips import as_trained, open_as_run
+from gblend.runs.identity.dataset_location import find_dataset
 from gblend.runs.identity.run_files import ANNOTATIONS_FILE
 from gblend.schemas.heads import heads_by_task, tasks_by_key
 from gblend.schemas.run import OUTPUTS_FILE, RunResult
@@ -53,7 +52,7 @@ class StoredPredictions:
             runs: The runs. No two have the same method, fold and seed.
             windows: By split, the windows of the predictions. Default: the central one.
             data: The dataset of the runs, if it has moved.
-            evaluations: By run directory and split, the JSON file of an evaluation that lies outside the run.
+            evaluations: By run directory and split, the JSON file of an evaluation in place of the run's own score.
             clips: By split, the clips of all runs, if the caller has them. A dataset does not list a holdout set.
             groups: By clip id, the groups of the clips of ``evaluations``, if these are not from the runs' dataset.
         """
@@ -121,7 +120,11 @@ class StoredPredictions:
         """Report groups of a split that are also in train, and what was missing for the predictions read so far."""
         notes = []
         # Runs on folds have a note of their own on divided groups.
-        runs = [run for run in self._runs.values() if not run.result.fold and split in run.result.scores]
+        runs = [
+            run
+            for run in self._runs.values()
+            if not run.result.fold and (split in run.result.scores or (run.directory, split) in self._evaluations)
+        ]
         for run in {_clip_settings(run): run for run in runs}.values():
             train = self.clips_of(run, "train")
             scored = self.clips_of(run, split)
@@ -213,12 +216,10 @@ def _clip_settings(run: FinishedRun) -> tuple[str, ...]:
 
 
 def _open_clips(run: FinishedRun, split: str, data: str) -> ClipIndex:
-    """Open a split as the run did, with the annotations of that time."""
+    """Open a split with the annotations of the run, or with today's if the split was added after it."""
     info = read_dataset_info(data)
-    modalities = modalities_of_run(run.directory, run.config, info)
-    info = as_trained(run, data, info)
-    missing = run.config.get("missing", "drop")
-    return open_split(data, info, split, modalities, missing=missing, unlabelled="allow", fold=run.result.fold).clips
+    is_added = split != "train" and split not in run.result.scores
+    return open_as_run(run, data, info if is_added else as_trained(run, data, info), split)
 
 
 def _has_clips(index: ClipIndex, outputs: Mapping[str, HeadOutputs], clip_ids: Sequence[str]) -> bool:

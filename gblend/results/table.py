@@ -42,6 +42,8 @@ class MethodRow:
     val: dict[str, Spread]
     others: dict[str, Spread]
     """Further metrics of the primary predictor, on the table's split."""
+    val_others: dict[str, Spread] = field(default_factory=dict)
+    """The same on val."""
     differences: dict[str, Difference]
     """Per baseline; without those that share no seed with this method, and without the method itself."""
     val_difference: Difference | None
@@ -109,7 +111,7 @@ class ComparisonTable:
     best_on_val: str | None
     """Of the methods that can be recommended."""
     heldout_clips: int
-    """Number of clips in V; the smallest of all runs."""
+    """Number of clips in the holdout set; the smallest of all runs."""
     clips: int
     """Number of clips that were scored; the smallest of all runs, 0 without scores. For the mean metric of several
     tasks, the sum over tasks. With folds, the sum over folds."""

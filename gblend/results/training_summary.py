@@ -1,7 +1,7 @@
 """How the runs of each method have trained: their cost, their epochs, and their score on training clips.
 
-Cost counts *encoder epochs*: one encoder, trained for one epoch. That depends on no machine and is known for the runs
-of every release, but a small encoder counts as much as a large one.
+Cost counts *encoder passes*: one encoder, trained for one pass over the clips. That depends on no machine and is known
+for the runs of every release, but a small encoder counts as much as a large one.
 """
 
 import math
@@ -9,6 +9,8 @@ from collections.abc import Sequence
 from dataclasses import dataclass
 from statistics import fmean
 
+from gblend.config.settings import with_defaults
+from gblend.data.batches import steps_per_epoch
 from gblend.methods import Method, method_of_row
 from gblend.methods.baselines import EnsembleWithNaive
 from gblend.results.differences import plain_predictor
@@ -25,9 +27,10 @@ class TrainingSummary:
     """Means over the runs of a method."""
 
     cost: float
-    """Encoder epochs, with probes and the runs that it builds on, relative to naive training."""
+    """Encoder passes, with probes and the runs that it builds on, relative to naive training."""
     epochs: float
-    """Epochs that its model may train, with those of the runs that it starts or learns from. NaN for a solver."""
+    """Epochs that its model may train, with those of the runs that it starts or learns from. NaN for a solver.
+    An epoch with more passes than one of naive training counts for as many more."""
     score: float
     """Of the fused or only head on T', at the kept epoch; for all tasks together, the mean over tasks. May be NaN."""
     runs_at_epoch_0: int
@@ -41,20 +44,25 @@ class TrainingSummary:
 def summarize_training(
     runs: Sequence[FinishedRun], *, naive: str | None, task: str, metric: str
 ) -> dict[str, TrainingSummary]:
-    """Summarize each method. Without the row ``naive``, the unit of cost is a joint training of the fewest epochs."""
+    """Summarize each method. Without the row ``naive``, the unit of cost is the shortest joint training."""
     by_method: dict[str, list[FinishedRun]] = {}
     for run in runs:
         by_method.setdefault(run.result.method, []).append(run)
     heads = {head for run in runs if not _method(run).is_ensemble for head in branches_of(run.result.heads)}
     modalities = {name: _modalities(own[0]) for name, own in by_method.items()}
     encoders = {name: len(modalities[name]) or len(heads - {FUSED}) or 1 for name in by_method}
-    costs = {name: fmean(_encoder_epochs(run, encoders[name]) for run in own) for name, own in by_method.items()}
-    epochs = [fmean(run.result.epochs for run in own) for own in by_method.values() if not _method(own[0]).has_solver]
-    unit = costs[naive] if naive else max(encoders.values()) * min(epochs, default=1)
+    costs = {
+        name: fmean(_encoder_epochs(run, encoders[name]) * _passes(run) for run in own)
+        for name, own in by_method.items()
+    }
+    by_steps = [own for own in by_method.values() if not _method(own[0]).has_solver]
+    usual = by_method[naive] if naive else min(by_steps, key=_all_passes, default=[])
+    shortest = _all_passes(usual) if usual else fmean(map(_passes, runs))
+    unit = costs[naive] if naive else max(encoders.values()) * shortest
     return {
         name: TrainingSummary(
             cost=costs[name] / (unit or 1),
-            epochs=fmean(map(_allowed_epochs, own)),
+            epochs=fmean(map(_allowed_epochs, own)) * _epoch_length(own, usual),
             score=fmean(_train_score(run, task, metric) for run in own),
             runs_at_epoch_0=sum(run.result.kept_epoch == 0 for run in own),
             clips=fmean(sum(score.count for score in _train_scores(run, task)) for run in own),
@@ -84,6 +92,31 @@ def _encoder_epochs(run: FinishedRun, encoders: int) -> float:
     further *= per_branch if method.estimates_weights else encoders
     borrows_naive = isinstance(method, EnsembleWithNaive) or (method.estimates_weights and not _is_pretrained(run))
     return steps + further + result.borrowed_epochs * (per_branch if borrows_naive else 1)
+
+
+def _passes(run: FinishedRun) -> int:
+    """Return the passes of an epoch. A fit of a solver costs an epoch by the run's settings, as do an ensemble's runs.
+
+    Otherwise the stored number of samples tells, because a method may have changed the settings.
+    """
+    result, settings = run.result, with_defaults(run.config)
+    samples_of_one = (result.branch_epochs - result.borrowed_epochs) * result.train_clips
+    is_refitted = settings["blend"]["refit_on"] != "none"  # Its ``train_clips`` include those of the second fit.
+    if samples_of_one > 0 and not _method(run).has_solver and not is_refitted:
+        return max(1, round(result.train_samples / samples_of_one))
+    steps = steps_per_epoch(result.train_clips, settings["batch_size"])
+    return max(settings["epoch_passes"], math.ceil(settings["min_epoch_steps"] / steps))
+
+
+def _all_passes(runs: Sequence[FinishedRun]) -> float:
+    return fmean(run.result.epochs * _passes(run) for run in runs)
+
+
+def _epoch_length(runs: Sequence[FinishedRun], usual: Sequence[FinishedRun]) -> float:
+    """Return the passes of an epoch over those of the usual runs. Passes over other clips cannot be compared."""
+    by_clips = {run.result.train_clips: _passes(run) for run in usual}
+    ratios = [_passes(run) / by_clips[run.result.train_clips] for run in runs if run.result.train_clips in by_clips]
+    return fmean(ratios) if ratios else 1.0
 
 
 def _is_pretrained(run: FinishedRun) -> bool:

@@ -11,7 +11,7 @@ from typing import Literal
 
 import numpy as np
 
-from gblend.data.annotations import read_annotations, with_annotations
+from gblend.data.annotations import with_annotations
 from gblend.data.choose_window import Views
 from gblend.data.clip_contents import MutedClips, muted_ids, read_contents
 from gblend.data.clip_memory import ClipMemory
@@ -37,7 +37,7 @@ from gblend.networks import distributed
 from gblend.process.durations import PROGRESS_INTERVAL_S, Report, Timer
 from gblend.runs.evaluation_files import SplitScores, clip_scores_path, read_evaluation
 from gblend.runs.finished_runs import FinishedRun, main_prediction, read_run
-from gblend.runs.fold_clips import FoldClips, clips_of_fold, open_clips
+from gblend.runs.fold_clips import FoldClips, clips_of_fold
 from gblend.runs.hidden_modalities import for_predictors, stand_in_notes
 from gblend.runs.identity.dataset_location import is_dataset_of
 from gblend.runs.identity.leaks import evaluation_leaks
@@ -110,17 +110,19 @@ def open_evaluation(
     require_size(info.features, config.input, inputs.modalities)
     finished = read_run(trained.directory)
     is_own = is_dataset_of(trained.directory, finished.config, data)
-    if fold_clips is None and finished.result.fold and info.annotations and not is_own:
-        fold_clips = clips_of_fold(finished, read_annotations(data, info), info.tasks, split=split, source=data)
-    fold_clips = fold_clips or FoldClips(is_known=False)
-    fold = "" if fold_clips.is_known or fold_clips.clip_ids else trained.fold_on(data, info)
+    chosen = fold_clips or clips_of_fold(finished, data, info, split=split, is_own=is_own)
     files = ShardFiles.by_checked_ranges(data)
-    if fold_clips.clip_ids:
-        stored = open_clips(files, info, fold_clips.clip_ids, inputs)
-    else:
-        stored = open_split(
-            files, info, split, inputs.modalities, missing="zero", unlabelled="keep", fold=fold, tasks=inputs.by_key
-        )
+    stored = open_split(
+        files,
+        info,
+        split,
+        inputs.modalities,
+        missing="zero",
+        unlabelled="keep",
+        fold=chosen.fold,
+        clip_ids=chosen.clip_ids,
+        tasks=inputs.by_key,
+    )
     muted = muted_ids(read_contents(data, stored.clips)) if inputs.masks_silence else frozenset[str]()
     if muted:
         audio = tuple(name for name, by in inputs.encoders.items() if by.reads in ("waveform", "logmel"))
@@ -146,8 +148,7 @@ def open_evaluation(
     if unlabelled := int((~opened.clips.labelled()).sum()):
         notes += (f"{unlabelled} of {len(opened.clips)} {split} clips have no label: they are predicted, not scored.",)
     notes += (*trained.precision_notes, *_embedding_notes(trained, info, views))
-    if fold_clips.note and not fold:
-        notes += (fold_clips.note,)
+    notes += tuple(filter(None, [*chosen.notes(scored=len(opened.clips) - unlabelled), chosen.doubt]))
     if trained.result.kept_epoch == 0:
         notes += ("The run returned to epoch 0, the fitted heads (--keep-epoch-0 of train).",)
     notes += tuple(stand_in_notes(trained, opened.clips.present, without))
@@ -189,7 +190,7 @@ def open_evaluation(
         left_out_ids=tuple(each for clips in opened.left_out if clips.reason != "unscored" for each in clips.clip_ids),
         annotations_file=info.annotations,
         notes=notes,
-        fold_clips=fold_clips,
+        fold_clips=chosen,
     )
 
 

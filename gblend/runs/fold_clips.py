@@ -1,121 +1,192 @@
-"""Which clips of other data belong to the fold of a run.
+"""Which clips belong to the fold of a run: in its own dataset, in another one, or among labelled files.
 
 A copy of a dataset, such as one with noise in its audio, has the same clip ids. The run has trained on the originals of
 some of them, whatever the copy's own splits say. So the ids decide, by the folds of the run's own dataset.
 """
 
-from collections import Counter
-from collections.abc import Collection, Mapping, Sequence
-from dataclasses import dataclass, replace
+from collections.abc import Hashable, Mapping
+from dataclasses import dataclass
 
 import numpy as np
 import pyarrow as pa
 
-from gblend.data.annotations import DRAWN_FOLDS, fold_names, read_annotations, splits_of_fold, with_annotations
-from gblend.data.clip_index import ClipIndex, read_index
-from gblend.data.run_dataset_info import RunDatasetInfo
-from gblend.data.split import Split, choose_clips, translate_clips
+from gblend.data.annotations import (
+    DRAWN_FOLDS,
+    fold_names,
+    former_annotations,
+    is_usable_table,
+    read_annotations,
+    splits_of_fold,
+    with_annotations,
+)
+from gblend.data.clip_index import ClipIndex
+from gblend.data.split import open_split
 from gblend.errors import InputError, StoreError
 from gblend.runs.finished_runs import FinishedRun
-from gblend.runs.identity.dataset_location import find_dataset
+from gblend.runs.identity.dataset_location import find_dataset, is_dataset_of, modalities_of_run
+from gblend.runs.identity.label_agreement import agree_beyond_chance
 from gblend.runs.identity.run_files import ANNOTATIONS_FILE
-from gblend.schemas import DatasetInfo, Task
-from gblend.schemas.heads import tasks_by_key
-from gblend.schemas.run import HOLDOUT_FILE
-from gblend.schemas.task import class_names
+from gblend.runs.identity.same_splits import heldout_ids, require_same_draw, splits_by_id
+from gblend.runs.trained_network import stored_inputs
+from gblend.schemas import DatasetInfo
+from gblend.schemas.run import OUTPUTS_FILE
+from gblend.schemas.task import class_names, decode_tasks
+from gblend.scoring.head_outputs import HELDOUT, load_outputs
 from gblend.storage.dataset_files import read_dataset_info
-from gblend.storage.documents import read_json
 from gblend.storage.files import exists
-from gblend.storage.shard_files import ShardFiles
+
+Labels = dict[str, dict[str, Hashable]]
+"""Class names by the name of the task and the id of the clip. Clips without a label are left out."""
 
 
 @dataclass(frozen=True, kw_only=True, slots=True)
 class FoldClips:
-    """What the fold of a run says about some clips."""
+    """What the fold of a run says about some clips. Without ``fold`` and ``clip_ids``, they keep their own splits."""
 
+    fold: str = ""
+    """The fold, if the clips are the run's dataset, which has it."""
     clip_ids: frozenset[str] | None = None
-    """The clips of the split that was asked for. None if the clips keep their own splits."""
-    is_known: bool = True
-    """Whether the run's dataset has decided this. It may be gone."""
-    note: str = ""
-    """For clips of the run's dataset whose folds cannot be found."""
+    """Of other clips, those in the split that was asked for."""
+    reason: str = ""
+    """Why the fold chooses among other clips, or why not. Empty if they share no id with the run's dataset."""
+    given: int = 0
+    """Number of these clips, in all splits."""
+    doubt: str = ""
+    """A note for clips of the run's dataset whose folds cannot be found."""
+
+    def notes(self, *, scored: int) -> list[str]:
+        """Say which clips were chosen, given the number of those that are used."""
+        return [f"{self.reason}: {scored} of the {self.given} given clips are scored."] if self.reason else []
 
 
-def as_trained(run: FinishedRun, data: str, info: DatasetInfo) -> DatasetInfo:
-    """Return the dataset with a run's annotations, or with today's if ``--on-change redo`` has replaced those.
+def clips_of_fold(
+    run: FinishedRun, data: str, clips: DatasetInfo | pa.Table, *, split: str, is_own: bool = False
+) -> FoldClips:
+    """Choose a split of the run's fold in the dataset ``data``, or among the rows of a manifest that it names.
 
-    A split may then still be the same. Drawn folds depend on all clips, and so are not.
-    """
-    try:
-        return with_annotations(data, info, run.config.get(ANNOTATIONS_FILE) or info.annotations)
-    except InputError:
-        if DRAWN_FOLDS.fullmatch(run.result.fold.partition("=")[0]):
-            raise InputError(f"{data} has changed since the folds were drawn") from None
-        return info
-
-
-def clips_of_fold(run: FinishedRun, clips: pa.Table, tasks: Sequence[Task], *, split: str, source: str) -> FoldClips:
-    """Choose a split of the run's fold among the rows of a manifest, or of another dataset's annotations.
+    With ``is_own``, the caller knows that it is the run's dataset, wherever it lies.
 
     Raises:
-        InputError: The clips are those of the run's dataset, and none is in that split. ``source`` names them.
+        InputError: The clips are those of the run's dataset, but its drawn folds have changed, or no clip is in that
+            split.
     """
-    fold = run.result.fold
-    if not fold:
+    fold, info = run.result.fold, clips if isinstance(clips, DatasetInfo) else None
+    if not fold or (info is not None and not info.annotations):
         return FoldClips()
+    if info is not None and (is_own or is_dataset_of(run.directory, run.config, data)):
+        return _in_own_dataset(run, data, info)
+    table = read_annotations(data, clips) if isinstance(clips, DatasetInfo) else clips
     try:
-        data = find_dataset(run.directory, run.config)
-        info = as_trained(run, data, read_dataset_info(data))
-        own = read_annotations(data, info, fold)
+        own = _own_annotations(run)
     except (InputError, StoreError, OSError) as error:
-        return _without_dataset(run, clips, split=split, source=source, why=str(error))
-    if not _are_same_clips(_labels_by_id(own, info.tasks), _labels_by_id(clips, tasks)):
-        return FoldClips()
+        return _without_dataset(run, data, table, info, split=split, why=str(error))
+    if other := _as_other_clips(own["clip_id"].to_pylist(), _labels_of(own), table, fold=fold):
+        return other
     own_splits = own["split"].to_pylist()
     by_id = dict(zip(own["clip_id"].to_pylist(), own_splits, strict=True))
     by_fold = dict(zip(_fold_cells(own, fold), own_splits, strict=True)) | {None: None}
-    rows = zip(clips["clip_id"].to_pylist(), _fold_cells(clips, fold), strict=True)
+    rows = zip(table["clip_id"].to_pylist(), _fold_cells(table, fold), strict=True)
     splits = {clip: by_id.get(clip, by_fold.get(cell)) for clip, cell in rows}  # Added clips have only their column.
-    return FoldClips(clip_ids=_of_split(splits, split, fold=fold, source=source))
+    return _of_split(splits, split, fold=fold, source=data, given=len(table))
 
 
-def open_clips(files: ShardFiles, info: DatasetInfo, clip_ids: Collection[str], inputs: RunDatasetInfo) -> Split:
-    """Open some clips from all splits of a dataset, as `open_split` opens one split for the model of a run."""
-    batches = [read_index(files, info, split, inputs.modalities).to_arrow() for split in info.splits]
-    index = ClipIndex.from_arrow(pa.Table.from_batches(batches).combine_chunks().to_batches()[0])
-    index = index.take(np.array([clip in clip_ids for clip in index.clip_ids]))
-    index, unknown = translate_clips(index, tasks_by_key(info.tasks), inputs.by_key)
-    opened = choose_clips(index, missing="zero", unlabelled="keep")
-    if not len(opened.clips):
-        raise InputError(
-            f"none of the {len(clip_ids)} clips of the run's fold is stored in {files.data} with a class and a "
-            "modality that the model knows; see `gblend inspect`"
+def open_as_run(run: FinishedRun, data: str, info: DatasetInfo, split: str) -> ClipIndex:
+    """Open a split of the run's dataset as the run did, for the clips behind its stored predictions."""
+    modalities = modalities_of_run(run.directory, run.config, info)
+    fold = clips_of_fold(run, data, info, split=split, is_own=True).fold
+    missing = run.config.get("missing", "drop")
+    return open_split(data, info, split, modalities, missing=missing, unlabelled="allow", fold=fold).clips
+
+
+def as_trained(run: FinishedRun, data: str, info: DatasetInfo) -> DatasetInfo:
+    """Return the dataset with a run's annotations, or with today's if those or their shards are gone."""
+    file = run.config.get(ANNOTATIONS_FILE) or info.annotations
+    return with_annotations(data, info, file) if file != info.annotations and is_usable_table(data, file) else info
+
+
+def _in_own_dataset(run: FinishedRun, data: str, info: DatasetInfo) -> FoldClips:
+    """The dataset may have been made again, without the column of the folds or from other clips."""
+    fold, table, heldout = run.result.fold, read_annotations(data, info), set(heldout_ids(run))
+    column = fold.partition("=")[0]
+    if heldout and heldout.isdisjoint(table["clip_id"].to_pylist()):
+        return FoldClips()
+    if column not in table.column_names and not DRAWN_FOLDS.fullmatch(column):
+        return FoldClips(doubt=_doubt(fold, f"{data} has no column {column}"))
+    require_same_draw(run, data, info)
+    return FoldClips(fold=fold)
+
+
+def _own_annotations(run: FinishedRun) -> pa.Table:
+    """Return the annotations of the run's dataset, with the splits that its fold had."""
+    data = find_dataset(run.directory, run.config)
+    info = read_dataset_info(data)
+    former = former_annotations(data, info, run.config.get(ANNOTATIONS_FILE) or info.annotations)
+    if former is None:
+        require_same_draw(run, data, info)
+    return read_annotations(data, former or info, run.result.fold)
+
+
+def _without_dataset(
+    run: FinishedRun, data: str, clips: pa.Table, info: DatasetInfo | None, *, split: str, why: str
+) -> FoldClips:
+    """Go by the folds of the clips themselves, if they include those that the run has held out."""
+    fold, heldout = run.result.fold, heldout_ids(run)
+    if heldout and (other := _as_other_clips(heldout, _heldout_labels(run, heldout), clips, fold=fold)):
+        return other
+    column, _, value = fold.partition("=")
+    if info is not None and DRAWN_FOLDS.fullmatch(column):
+        require_same_draw(run, data, info)
+        return _of_split(
+            splits_by_id(read_annotations(data, info, fold)), split, fold=fold, source=data, given=len(clips)
         )
-    return replace(opened, left_out=(*unknown, *opened.left_out))
+    cells = _fold_cells(clips, fold)
+    if (heldout or info is not None) and value in cells and len(fold_names(cells)) >= 3:
+        splits = dict(zip(clips["clip_id"].to_pylist(), splits_of_fold(cells, value), strict=True))
+        return _of_split(splits, split, fold=fold, source=data, given=len(clips))
+    return FoldClips(doubt=_doubt(fold, why))
 
 
-def _without_dataset(run: FinishedRun, clips: pa.Table, *, split: str, source: str, why: str) -> FoldClips:
-    """Go by the column of the folds, if the clips include those that the run has held out."""
-    fold, path = run.result.fold, f"{run.directory}/{HOLDOUT_FILE}"
-    ids, heldout = clips["clip_id"].to_pylist(), set(read_json(path) if exists(path) else ())
-    if heldout and 2 * len(heldout.intersection(ids)) <= len(heldout):
-        return FoldClips(is_known=False)
-    cells, value = _fold_cells(clips, fold), fold.partition("=")[2]
-    if heldout and value in cells and len(fold_names(cells)) >= 3:
-        splits = dict(zip(ids, splits_of_fold(cells, value), strict=True))
-        return FoldClips(clip_ids=_of_split(splits, split, fold=fold, source=source), is_known=False)
-    note = f"The clips of the run's fold {fold} cannot be chosen, so it may have trained on some of these: {why}."
-    return FoldClips(is_known=False, note=note)
+def _doubt(fold: str, why: str) -> str:
+    return f"The clips of the run's fold {fold} cannot be chosen, so it may have trained on some of these: {why}."
 
 
-def _of_split(splits: Mapping[str, str | None], split: str, *, fold: str, source: str) -> frozenset[str]:
+def _as_other_clips(own_ids: list[str], own: Labels, clips: pa.Table, *, fold: str) -> FoldClips | None:
+    """Return the choice for clips that are no version of the run's; None if they are one.
+
+    In a version, most ids of the smaller set are in the other, and the labels do not speak against it.
+    """
+    shared = set(own_ids).intersection(clips["clip_id"].to_pylist())
+    if not shared:
+        return FoldClips()
+    if 2 * len(shared) <= min(len(own_ids), len(clips)):
+        why = "Only some ids are those of the run's dataset"
+    elif _are_unrelated(own, _labels_of(clips)):
+        why = "The ids are those of the run's dataset, but the labels agree no better than chance"
+    else:
+        return None
+    return FoldClips(reason=f"{why}, so the run's fold {fold} does not choose the clips", given=len(clips))
+
+
+def _are_unrelated(own: Labels, given: Labels) -> bool:
+    """Whether the labels of some task can be compared, and those of none agree. A single task may have any name."""
+    is_single = len(own) == len(given) == 1
+    verdicts = []
+    for name, ours in own.items():
+        theirs = next(iter(given.values())) if is_single else given.get(name, {})
+        shared = [clip for clip in ours if clip in theirs]
+        verdicts.append(agree_beyond_chance([ours[clip] for clip in shared], [theirs[clip] for clip in shared]))
+    return False in verdicts and True not in verdicts
+
+
+def _of_split(splits: Mapping[str, str | None], split: str, *, fold: str, source: str, given: int) -> FoldClips:
     chosen = frozenset(clip for clip, its_split in splits.items() if its_split == split)
     if not chosen:
         raise InputError(
             f"{source} has clips of the run's dataset, but none that is in {split} for its fold {fold}; add those "
             "clips, or choose another --split or the run of another fold"
         )
-    return chosen
+    reason = f"The ids are those of the run's dataset, so {split} of the run's fold {fold} chooses the clips"
+    return FoldClips(clip_ids=chosen, reason=reason, given=given)
 
 
 def _fold_cells(clips: pa.Table, fold: str) -> list[str | None]:
@@ -124,35 +195,30 @@ def _fold_cells(clips: pa.Table, fold: str) -> list[str | None]:
     return clips[column].cast(pa.string()).to_pylist() if column in clips.column_names else [None] * len(clips)
 
 
-def _labels_by_id(clips: pa.Table, tasks: Sequence[Task]) -> dict[str, str]:
-    """Return the class names of each clip as one text, whatever the order of the tasks."""
-    columns = [class_names(clips[task.column].combine_chunks(), task).to_pylist() for task in tasks]
-    rows = zip(clips["clip_id"].to_pylist(), *columns, strict=True)
-    return {clip: str(sorted(map(str, labels))) for clip, *labels in rows}
+def _labels_of(clips: pa.Table) -> Labels:
+    labels: Labels = {}
+    for task in decode_tasks(clips.schema.metadata, what="the clips"):
+        names = class_names(clips[task.column].combine_chunks(), task).to_pylist()
+        labels[task.name] = {
+            clip: frozenset([name] if task.kind == "single" else name)
+            for clip, name in zip(clips["clip_id"].to_pylist(), names, strict=True)
+            if name is not None
+        }
+    return labels
 
 
-def _are_same_clips(own: Mapping[str, str], given: Mapping[str, str]) -> bool:
-    """Whether two sets of clips, given as labels by id, are versions of one dataset.
-
-    Most ids of the smaller one must be in the other. Unrelated tables share their row numbers, so these count only if
-    both have all of them, and the labels agree closer to always than to chance (Cohen's kappa above 0.5).
-    """
-    shared = own.keys() & given.keys()
-    if not (_are_row_numbers(own) and _are_row_numbers(given)):
-        return 2 * len(shared) > min(len(own), len(given))
-    if own.keys() != given.keys():
-        return False
-    counts, given_counts = Counter(own.values()), Counter(given.values())
-    by_chance = sum(count * given_counts[label] for label, count in counts.items()) / len(own) ** 2
-    return sum(own[clip] == given[clip] for clip in shared) / len(own) >= (1 + by_chance) / 2
-
-
-def _are_row_numbers(clip_ids: Collection[str]) -> bool:
-    """Whether ids count the rows of a table.
-
-    >>> [_are_row_numbers(ids) for ids in (["01", "00", "02"], ["1", "2"], ["0", "7"], ["a"])]
-    [True, True, False, False]
-    """
-    if not all(clip.isdecimal() for clip in clip_ids):
-        return False
-    return sorted(map(int, clip_ids)) in ([*range(len(clip_ids))], [*range(1, len(clip_ids) + 1)])
+def _heldout_labels(run: FinishedRun, clip_ids: list[str]) -> Labels:
+    """Return the labels that a run has stored with its predictions for the holdout set, in the order of its ids."""
+    path, inputs = f"{run.directory}/{OUTPUTS_FILE}", stored_inputs(run.directory)
+    labels: Labels = {}
+    for key, task in inputs.by_key.items() if inputs is not None and exists(path) else ():
+        outputs = load_outputs(path, key, split=HELDOUT).get(HELDOUT)
+        if outputs is None or len(outputs.labels) != len(clip_ids):
+            continue
+        rows = zip(clip_ids, outputs.labels, np.asarray(outputs.counted.any(axis=0)), strict=True)
+        labels[task.name] = {
+            clip: frozenset(task.classes[at] for at in (np.flatnonzero(label) if outputs.several else [label]))
+            for clip, label, is_labelled in rows
+            if is_labelled
+        }
+    return labels

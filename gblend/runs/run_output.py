@@ -47,6 +47,7 @@ def describe_run(run: RunSetup, trainer: Trainer | None) -> RunResult:
         untrained_class_names=untrained,
         workers=distributed.world_size(),
         notes=(*data.notes, *mirrored_class_notes(run.spec.method, run.requested, data)),
+        parameters=_count_parameters(run, trainer),
         scores={},
         borrowed_epochs=0.0,
         train_samples=0,
@@ -109,6 +110,13 @@ def write_run(out: str, run: RunSetup, trainer: Trainer | None, scores: RunScore
         if trainer.refitted is not None:
             save_checkpoint(trainer.refitted.heads[FUSED], f"{out}/{files.REFIT_FILE}")
     write_json(f"{out}/{files.RESULT_FILE}", to_json(result))
+
+
+def _count_parameters(run: RunSetup, trainer: Trainer | None) -> int | None:
+    if trainer is not None:
+        return sum(each.numel() for each in trainer.final_model.parameters())
+    counts = [member.parameters for member in _needed_results(run)]
+    return None if None in counts else sum(filter(None, counts))
 
 
 def _needed_results(run: RunSetup) -> list[RunResult]:

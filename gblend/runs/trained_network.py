@@ -16,7 +16,6 @@ from gblend.config import InputConfig, TrainConfig
 from gblend.config.automatic_rules import SEGMENT_FLOW, idle_rules
 from gblend.config.settings import with_settings
 from gblend.config.versions import former_rules, version_of
-from gblend.data.annotations import fold_of_run, require_same_draw
 from gblend.data.clip_index import resolve_modalities
 from gblend.data.inputs import window_spec
 from gblend.data.run_dataset_info import RunDatasetInfo
@@ -32,7 +31,7 @@ from gblend.runs.identity.run_files import ANNOTATIONS_FILE
 from gblend.runs.identity.same_work import code_changes, model_code_checksums, stored_code
 from gblend.schemas import DatasetInfo, FeatureSpec
 from gblend.schemas.heads import FUSED
-from gblend.schemas.run import CHECKPOINT_FILE, CONFIG_FILE, HOLDOUT_FILE, INPUTS_FILE, REFIT_FILE, RunResult
+from gblend.schemas.run import CHECKPOINT_FILE, CONFIG_FILE, INPUTS_FILE, REFIT_FILE, RunResult
 from gblend.scoring.predictors import Choice, choice_of
 from gblend.storage.dataset_files import read_dataset_info
 from gblend.storage.documents import read_json, read_object
@@ -71,19 +70,6 @@ class TrainedNetwork:
         if self.result.predictions is None:
             return {}
         return {key: choice_of(self.result.predictions, self.model.branches, key) for key in self.inputs.by_key}
-
-    @property
-    def heldout_ids(self) -> list[str] | None:
-        """Ids of the clips in V; None if the directory was copied without them."""
-        path = f"{self.directory}/{HOLDOUT_FILE}"
-        return read_json(path) if exists(path) else None
-
-    def fold_on(self, data: str, info: DatasetInfo) -> str:
-        """Return the fold that decides the splits of a dataset for this run; empty if none does."""
-        fold = fold_of_run(data, info, self.result.fold, self.heldout_ids) if self.result.fold else ""
-        if fold and (file := read_json(f"{self.directory}/{CONFIG_FILE}").get("annotations_file")):
-            require_same_draw(data, info, fold, former_file=file)
-        return fold
 
     @property
     def spec(self) -> FeatureSpec:

@@ -89,7 +89,7 @@ def test_the_command_that_is_running_is_named_without_how_it_was_to_speak(monkey
 
 def test_the_commands_to_continue_with_train_the_same_method_and_use_the_new_network(tmp_path, monkeypatch, capsys):
     config = replace(small_cpu(), epochs=7, predict_by="fused")
-    run = trained(tmp_path, "equal", 0, config, annotations_file="annotations-0a.parquet")
+    run = trained(tmp_path, "equal", 0, config, fold="3-fold=0", annotations_file="annotations-0a.parquet")
     compute = ComputeConfig(workers=2, gpus_per_worker=1.0)
     with invoked_as(example_file="a b.mp4"):
         lines = next_commands(run, data="my data", out="cmp/best", compute=compute)
@@ -119,7 +119,8 @@ def test_commands_for_one_method_of_a_comparison_leave_out_what_only_others_read
     tmp_path, monkeypatch, capsys, method, changes, kept
 ):
     run = trained(tmp_path, method, 0, with_settings(small_cpu(), changes))
-    train, _ = next_commands(run, data="my data", out="best", compute=ComputeConfig())
+    on_fold = replace(run, config=run.config | {"fold": "3-fold=0"})
+    train, _ = next_commands(on_fold, data="my data", out="best", compute=ComputeConfig())
     for line in (train, *train_commands([run])):
         (taken,) = assert_taken([shlex.split(line)[1:]], monkeypatch, capsys)
         assert settings_to_repeat(small_cpu(), replace(taken["config"], modalities=(), predict_by="stack")) == kept
@@ -139,7 +140,7 @@ ENCODERS = {"look": {"encoder": "timm:a", "weights_sha256": "5f", "fps": 2.0}}
     ids=["own features", "features of an encoder", "events"],
 )
 def test_a_network_is_used_as_its_features_and_classes_allow(tmp_path, encoders, label, use):
-    run = trained(tmp_path, "equal", 0, small_cpu())
+    run = trained(tmp_path, "equal", 0, small_cpu(), fold="3-fold=0")
     column = TensorSpec(shape=(2, 1), mean=(0.0,), sd=(1.0,), sha256="").to_json()
     task = {"name": "label", "kind": "single", "classes": ["a", label]}
     inputs = {"tasks": [task], "modalities": ["look"], "features": FeatureSpec().to_json(), "columns": {"look": column}}
@@ -171,6 +172,26 @@ def test_a_network_of_the_users_own_recipe_is_used_as_it_is(tmp_path):
     assert next_commands(run, data="data", out="best", compute=ComputeConfig()) == [
         f"gblend predict --run {run.directory} video.mp4"
     ]
+
+
+@pytest.mark.parametrize(
+    ("method", "changes", "is_repeat"),
+    [
+        ("online", {}, True),
+        ("uni:rgb", {}, True),
+        pytest.param("equal", {}, True, id="a smaller holdout set gains 3 %"),
+        pytest.param("equal", {"blend.holdout_share": 0.2, "blend.holdout_max_clips": 25}, True, id="limited holdout"),
+        ("equal", {"blend.holdout_share": 0.2}, False),
+        ("online", {"fold": "3-fold=0"}, False),
+    ],
+)
+def test_no_advice_repeats_a_finished_run(tmp_path, method, changes, is_repeat):
+    run = trained(tmp_path, method, 1, paper_r3d50().with_settings(changes))
+    clips = [gradient_clip(f"c{i}", length=2, height=4, width=4) for i in range(600)]
+    data = write_dataset(tmp_path / "data", {"train": clips}, per_shard=600)
+    commands = next_commands(run, data=data, out="best", compute=ComputeConfig())
+    assert commands[-1] == f"gblend predict --run {run.directory if is_repeat else 'best'} video.mp4"
+    assert len(commands) == 1 + (not is_repeat)
 
 
 @pytest.mark.parametrize(

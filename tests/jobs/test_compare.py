@@ -2,7 +2,6 @@
 
 import json
 import re
-import shlex
 from dataclasses import replace
 from functools import partial
 
@@ -66,9 +65,9 @@ def test_terminal_report_document_and_commands_name_the_same_method(concluded, t
     page = (tmp_path / "cmp" / "report.html").read_text()
     assert page.count(sentence) == 1
     assert done.recommended.path.endswith("/runs/equal-s0")
-    (train,) = re.findall(r"\S*gblend train .*", printed)
-    assert shlex.split(train)[1:] == shlex.split("train small-cpu --data data --out cmp/best --method equal")
-    assert "gblend train small-cpu --data data --out cmp/best --method equal" in page
+    (use,) = re.findall(r"gblend (?:train|predict) .*", printed)
+    assert use == f"gblend predict --run {done.recommended.path} video.mp4"
+    assert use in page
 
 
 @pytest.mark.slow

@@ -9,7 +9,6 @@ import pytest
 
 from gblend import load_comparison
 from gblend.config import BlendConfig, InputConfig, ModelConfig, OptimConfig, TrainConfig
-from gblend.data.annotations import fold_of_run
 from gblend.data.run_data import load_run_data
 from gblend.jobs.compare import compare
 from gblend.jobs.evaluate import evaluate
@@ -18,7 +17,6 @@ from gblend.jobs.preprocess import preprocess
 from gblend.pipelines.sources.build import SpanFlags
 from gblend.runs.finished_runs import read_runs
 from gblend.schemas.features import RgbSpec
-from gblend.storage.dataset_files import read_dataset_info
 from tests.support.media import ordinary_clip
 
 pytestmark = [pytest.mark.slow, pytest.mark.report, pytest.mark.in_process]
@@ -62,12 +60,6 @@ def test_a_fold_is_test_the_next_is_val_and_the_rest_train(data, fold, val):
     assert ids["val"] == {name for name, other in FOLD_OF.items() if other == val}
     train = set(loaded.train.index.clip_ids) | set(loaded.heldout_ids)
     assert train == {name for name, other in FOLD_OF.items() if other not in ("", fold, val)}
-
-
-def test_the_fold_of_a_run_counts_only_for_the_clips_that_it_was_trained_on(data):
-    info = read_dataset_info(data)
-    assert fold_of_run(data, info, "fold=8", ["02.mp4", "03.mp4"]) == "fold=8"
-    assert fold_of_run(data, info, "fold=8", ["new.mp4"]) == ""
 
 
 @pytest.mark.slow

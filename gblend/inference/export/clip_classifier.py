@@ -1,5 +1,6 @@
 """`load_network`: the model of a finished run as one PyTorch module, from plain tensors to probabilities."""
 
+import logging
 import os
 from collections.abc import Mapping
 from typing import Any
@@ -12,15 +13,20 @@ from gblend.config import InputConfig
 from gblend.data.choose_window import count_samples
 from gblend.data.inputs import to_inputs
 from gblend.data.run_dataset_info import require_compatible
-from gblend.data.torch_dataset import ClipDataset, for_network, single_or_dict
+from gblend.data.torch_dataset import ChosenClips, ClipDataset, for_network, single_or_dict
 from gblend.errors import InputError
+from gblend.runs.finished_runs import read_run
+from gblend.runs.fold_clips import FoldClips, clips_of_fold
 from gblend.runs.trained_network import TrainedNetwork, load_trained
 from gblend.schemas import FeatureSpec
 from gblend.schemas.heads import head_name, task_key_of
 from gblend.schemas.run import BEST_HEAD, MEAN, REFIT, STACK
 from gblend.scoring.combine_heads import combine_heads, head_mask, log_probs_of
 from gblend.storage.dataset_files import read_dataset_info
+from gblend.storage.paths import absolute
 from gblend.training.forward_pass import logits_with_refit
+
+logger = logging.getLogger(__name__)
 
 
 class ClipClassifier(nn.Module):
@@ -94,8 +100,8 @@ class ClipClassifier(nn.Module):
     def open_clips(self, data: str | os.PathLike[str], *, split: str = "test") -> ClipDataset:
         """Open a split with the central windows by which `gblend train` scores the run.
 
-        If the run was trained on a fold of this dataset, the fold decides the split. Classes are matched by name. Clips
-        without a label are left out, unless the split has no label at all.
+        If the run was trained on a fold of this dataset or of a copy, the fold decides the split, as for
+        `Run.evaluate`. Classes are matched by name. Clips without a label are left out, unless the split has no label.
 
         Args:
             data: Dataset directory, a path or fsspec URL.
@@ -107,16 +113,24 @@ class ClipClassifier(nn.Module):
         path, run = os.fspath(data), self.trained
         info = read_dataset_info(path)
         require_compatible(info, run.inputs, data=path)
-        clips = ClipDataset(
+        chosen = (
+            clips_of_fold(read_run(run.directory), absolute(path), info, split=split)
+            if run.result.fold
+            else FoldClips()
+        )
+        clips = ChosenClips(
             path,
             split=split,
             modalities=run.inputs.modalities,
             window=self.window,
             missing=run.config.missing,
             unlabelled="keep",
-            fold=run.fold_on(path, info),
+            fold=chosen.fold,
+            clip_ids=chosen.clip_ids,
         )
         matched = for_network(clips, run.inputs.by_key, run.inputs.columns, run.inputs.features)
+        for note in filter(None, [*chosen.notes(scored=len(matched)), chosen.doubt]):
+            logger.warning(note)
         return matched.select_modalities(self.modalities)
 
     def forward(

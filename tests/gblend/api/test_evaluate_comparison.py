@@ -71,6 +71,12 @@ def test_table_and_report_compare_by_the_stored_scores(comparison):
         ("test", 1),
         ("test", 3),
     ]
+    flat = pd.read_csv(comparison / "table.csv").set_index("method")
+    assert flat[["val_windows", "test_windows", "test_crops"]].drop_duplicates().to_numpy().tolist() == [[1, 3, 1]]
+    assert flat["test_central"].to_dict() == {
+        run.method: run.scores["test"] for run in gb.load_comparison(comparison).runs
+    }
+    assert "are those of the central window" not in (comparison / "report.html").read_text()
     for row in table["rows"]:
         of_run = clips[f"{row['method'].replace(':', '-')}-s0"]
         assert row["test"][row["primary"]]["mean"] == (of_run["log_probs"].map(np.argmax) == of_run["label"]).mean()

@@ -54,8 +54,9 @@ def of_fold(fold):
 @pytest.mark.parametrize(
     "columns", [["path", "label", "fold", "split"], ["path", "label"]], ids=["column", "ids alone"]
 )
-def test_the_fold_of_the_run_chooses_the_copies(root, columns):
+def test_the_fold_of_the_run_chooses_the_copies(root, columns, lines):
     evaluation = evaluate(root, CLIPS[columns])
+    assert any("fold=1 chooses the clips: 8 of the 24 given clips are scored" in line for line in lines)
     assert paths_of(evaluation) == of_fold(1)
     assert "It stands for new data" in str(evaluation)
 

@@ -93,13 +93,22 @@ def test_the_csv_is_the_data_frame_and_has_the_stored_predictions(root):
             assert_difference(rows.loc[method], on_test - stored_accuracies(comparison, "online"))
 
 
-def test_parameters_are_counted_unless_the_model_is_gone(copied):
+def test_parameters_are_stored_and_those_of_earlier_runs_counted_unless_the_model_is_gone(copied):
     def count(method):
         state = torch.load(runs_of(copied, method)[0] / "checkpoint.pt")
         return sum(values.numel() for name, values in state.items() if name.endswith((".weight", ".bias")))
 
+    def shown():
+        return gb.load_comparison(copied).to_pandas().set_index("method")["parameters"]
+
+    of_online = count("online")
     (runs_of(copied, "online")[0] / "checkpoint.pt").unlink()
-    counts = gb.load_comparison(copied).to_pandas().set_index("method")["parameters"]
+    stored = shown()
+    assert stored["online"] == of_online
+    for file in copied.glob("runs/*/result.json"):
+        file.write_text(json.dumps({k: v for k, v in json.loads(file.read_text()).items() if k != "parameters"}))
+    counts = shown()
+    assert counts.drop("online").to_dict() == stored.drop("online").to_dict()
     assert counts[["naive", "ensemble"]].tolist() == [count("naive"), count("uni:a") + count("uni:b")]
     assert np.isnan(counts["online"])
 
@@ -149,7 +158,8 @@ def test_without_a_modality_every_joint_model_is_scored_on_its_fold(copied, caps
     assert "gets zeros in place of b" in printed
     rows = pd.read_csv(copied / "evaluation/table-test-1xcentre-without-b.csv").set_index("method")
     assert set(rows.index) == {"uni:a", "linear", "naive", "online", "ensemble", RISING}
-    assert rows["val"].isna().all()
+    assert rows[["val", "val_f1", "train"]].isna().all(axis=None)
+    assert not re.search(r"(?m)^method +train ", printed)
     assert rows["test_fused"]["uni:a"] == pytest.approx(stored_accuracies(copied, "uni:a").mean())
     naive, online = (evaluated(copied, method, "*without-b") for method in ("naive", "online"))
     assert rows["test_fused"]["naive"] == pytest.approx(fused_accuracies(naive).mean())
