@@ -104,9 +104,9 @@ def first_equal_rows(rows: Mapping[str, TrialConfig], recipe: TrainConfig) -> di
     def identity(row: TrialConfig) -> tuple[Any, ...]:
         method, config = find_method(row.method), row.config(recipe)
         if is_custom(row.method):  # It may read settings that it does not declare.
-            return row.method, config
+            return row.method, config.to_json()
         unread = {name: v for name, v in _paper_settings().items() if not method.reads(name.removeprefix("blend."))}
-        return row.method, method.super_epochs(config), config.with_settings(unread | PAPER_SUPER_EPOCHS)
+        return row.method, method.super_epochs(config), config.with_settings(unread | PAPER_SUPER_EPOCHS).to_json()
 
     names, identities = list(rows), [*map(identity, rows.values())]
     return {name: names[identities.index(each)] for name, each in zip(names, identities, strict=True)}
