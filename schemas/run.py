@@ -269,6 +269,8 @@ class RunResult:
     ``branch_epochs``, because the trunks need only one forward pass per clip and no backward pass."""
     predict_by: str = FUSED
     """Predictor by which a model with several heads is compared."""
+    hardly_trained_fused: str = ""
+    """If the fused head was hardly trained: ``replaced`` by ``stack``, or ``kept`` as the user has asked."""
     without: dict[str, dict[str, dict[str, HeadScore]]] = field(default_factory=dict)
     """Per modality, the scores with that modality hidden: on the same splits, by each predictor that still predicts.
     Empty for a model that reads a single modality."""
@@ -287,7 +289,8 @@ class RunResult:
     @property
     def primary(self) -> str:
         """The head or predictor by which the run is compared."""
-        return main_predictor(self.predict_by, self.heads, self.untrained_heads)
+        replaces_fused = self.hardly_trained_fused == "replaced"
+        return main_predictor(self.predict_by, self.heads, self.untrained_heads, replaces_fused=replaces_fused)
 
     @property
     def untrained_heads(self) -> tuple[str, ...]:
@@ -308,15 +311,18 @@ class RunResult:
         return self.scores.get(split, {}).get(name, predictor_scores.get(name))
 
 
-def main_predictor(predict_by: str, heads: Iterable[str], untrained: Iterable[str]) -> str:
+def main_predictor(
+    predict_by: str, heads: Iterable[str], untrained: Iterable[str], *, replaces_fused: bool = False
+) -> str:
     """Return the name of a model's primary predictor: its only branch, or the predictor ``predict_by``.
 
-    If the fused head was never trained, the stack of the other heads takes its place.
+    If the fused head was never trained, the stack of the other heads takes its place. With ``replaces_fused``, the
+    stack of all heads does.
     """
     branches = branches_of(heads)
     if len(branches) == 1:
         return branches[0]
-    return STACK if predict_by == FUSED and FUSED in branches_of(untrained) else predict_by
+    return STACK if predict_by == FUSED and (replaces_fused or FUSED in branches_of(untrained)) else predict_by
 
 
 def epoch_record(values: dict[str, Any]) -> EpochRecord:

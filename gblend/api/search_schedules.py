@@ -6,10 +6,11 @@ from typing import Any
 
 from gblend.api.search_request import PreparedSearch
 from gblend.api.search_result import about
+from gblend.config.automatic_rules import HARDLY_TRAINED
 from gblend.config.compute_config import GPU_SETTINGS
 from gblend.config.origins import Origin
 from gblend.config.settings import setting_of, settings_to_repeat
-from gblend.config.versions import BASE_RECIPE
+from gblend.config.versions import BASE_RECIPE, VERSION_KEY, names_fused
 from gblend.search.final_comparison import FINAL_FILE
 from gblend.search.trial_config import BEST_FILE, CHEAPEST_FILE, GPU_CHOICES, TrialConfig, write_schedule
 from gblend.search.trial_results import Trial
@@ -20,11 +21,12 @@ from gblend.storage.files import delete
 def schedule_of(prepared: PreparedSearch, trial: Trial) -> TrialConfig:
     """Return the settings of a trial with the user's changes, because the trial was ranked with these changes."""
     config = trial.trial_config.config(prepared.search.recipe)
-    derived = {*_gpu_choices(prepared), *prepared.settings.names_from(Origin.SOURCE)}
+    derived = {*_gpu_choices(prepared), *prepared.settings.names_from(Origin.SOURCE), HARDLY_TRAINED}
     names = [name for name in settings_to_repeat(prepared.plain, config) if name not in derived]
     # Even if these equal the recipe's, another dataset, other GPUs or the source run would change them.
     chosen = prepared.settings.names_from(Origin.USER)
     names += [name for name in chosen if config.init or name in ("batch_size", *GPU_SETTINGS)]
+    names += ["predict_by"] if names_fused(config.to_json() | {VERSION_KEY: prepared.search.settings_version}) else []
     changes = {name: setting_of(config, name) for name in names}
     return replace(trial.trial_config, settings={**changes, **trial.trial_config.settings})
 

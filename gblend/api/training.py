@@ -34,7 +34,7 @@ from gblend.results.baseline import find_baseline
 from gblend.results.comparison import SEARCH_NOTES, compare_runs
 from gblend.results.run_notes import divergence, has_diverged, require_useful
 from gblend.results.text_format import join_words
-from gblend.runs.finished_runs import keep_choices, read_run, run_names
+from gblend.runs.finished_runs import keep_choices, read_run_as, run_names
 from gblend.runs.flow_notes import FlowNote
 from gblend.runs.identity.run_files import join_refusals
 from gblend.runs.plan import Plan, make_plan
@@ -172,7 +172,7 @@ def fit(
         if callback and ("val" not in plan.splits or config.blend.refit_splits):
             logger.warning("warning: after_epoch gets a score only while val has labels and is not trained on")
         _train([plan], compute, out, callback)
-        finished = read_run(out, config.predict_by, config.measure_by)
+        finished = read_run_as(out, config)
         if not plan.pending:  # Otherwise the workers have logged it.
             keep_choices(finished, config.measure_by)
             logger.info(result_text(finished.result))
@@ -369,7 +369,7 @@ def train_comparison(
         if dry_run:
             return _dry_run(plans, compute, out, started_s=started_s)
         _train(plans, compute, out)
-        runs = [read_run(run.directory, config.predict_by, config.measure_by) for plan in plans for run in plan.runs]
+        runs = [read_run_as(run.directory, config) for plan in plans for run in plan.runs]
         # A later command may add methods to tuned runs without naming the schedule.
         has_earlier = sum(plan.pending for plan in plans) < len(runs)
         earlier = read_stored_table(out).get(SEARCH_NOTES, ()) if has_earlier else ()

@@ -16,6 +16,7 @@ SEGMENT_FLOW = "input.segment_flow"
 FLOW_FIRST_LAYER = "model.flow_first_layer"
 STACK_SUM = "stack_sum"
 UNTRAINED_START = "untrained_start"
+HARDLY_TRAINED = "hardly_trained_fused"
 
 
 @dataclass(frozen=True, kw_only=True, slots=True)
@@ -27,7 +28,8 @@ class Rule:
     applies: Callable[[Settings], bool]
     """Whether the rule can change a run with these complete, nested settings. Otherwise it is idle."""
     has_flag: bool = False
-    """Without a flag, only work of earlier releases has another value than the default."""
+    """Without a flag, only work of earlier releases has another value than the default, or work whose user has
+    overruled it by another setting."""
     corrects_fault: bool = False
     """Whether the best settings of an earlier release's search get today's value."""
 
@@ -89,6 +91,8 @@ RULES = {
     UNTRAINED_START: Rule(
         former={10: "measured"}, applies=lambda run: run["blend"]["measure"] == "loss", corrects_fault=True
     ),
+    # Like ``predict_by``, it only selects among the scores of a run.
+    HARDLY_TRAINED: Rule(former={11: "kept"}, applies=lambda _: False, corrects_fault=True),
 }
 """By dotted name. Upgraded settings are stored in this order."""
 

@@ -4,6 +4,7 @@ import os
 from collections.abc import Callable, Mapping
 from dataclasses import dataclass
 
+from gblend.config.automatic_rules import HARDLY_TRAINED
 from gblend.config.settings_file import SettingsFile, read_settings_file
 from gblend.config.train_config import TrainConfig
 from gblend.config.versions import BASE_RECIPE, VERSION, VERSION_KEY, rules_to_repeat, upgrade_settings
@@ -71,8 +72,11 @@ def read_recipe(path: str, recipes: Mapping[str, Callable[[], TrainConfig]]) -> 
         # What an earlier release lacked had the default of its field. Since version 5, the upgrade names those.
         start = recipes[base]() if base in recipes and settings[VERSION_KEY] >= 5 else TrainConfig(name="")
         changes = {name: value for name, value in settings.items() if name not in OF_ONE_RUN}
+        changes |= rules_to_repeat(versioned)
+        if not is_of_run and stored.get("predict_by") == "fused" and HARDLY_TRAINED not in stored:
+            changes[HARDLY_TRAINED] = "kept"
         return StoredRecipe(
-            config=start.with_settings(changes | rules_to_repeat(versioned)),
+            config=start.with_settings(changes),
             method=method,
             seed=seed,
             is_of_run=is_of_run,

@@ -18,6 +18,7 @@
         with the flow that begins at it; the weights of ``stack`` may have a sum below 1
     11  an untrained head that is far worse than guessing starts its estimate from guessing; ``paper-r3d50`` has precise
         BatchNorm
+    12  ``stack`` predicts in place of a fused head that estimates have hardly trained
 
 When a default changes what is trained, raise `VERSION` and add the former value to `former_defaults`. An automatic
 rule gets a row in `gblend.config.automatic_rules` instead.
@@ -27,14 +28,14 @@ from functools import reduce
 from operator import attrgetter, getitem
 from typing import Any
 
-from gblend.config.automatic_rules import RULES
+from gblend.config.automatic_rules import HARDLY_TRAINED, RULES
 from gblend.config.model_config import AUDIO_WIDTH, POOLING
 from gblend.config.settings import Settings, flatten_settings, nest_settings, setting_names, with_defaults
 from gblend.config.train_config import TrainConfig
 from gblend.errors import InputError
 from gblend.storage.urls import without_signatures
 
-VERSION = 11
+VERSION = 12
 
 VERSION_KEY = "settings_version"
 
@@ -263,7 +264,14 @@ def rules_to_repeat(stored: Settings) -> dict[str, Any]:
     values = defaults | flatten_settings(stored)
     former = former_rules(version_of(stored))
     chosen = [name for name, rule in RULES.items() if rule.has_flag and values[name] != former.get(name)]
+    chosen += [HARDLY_TRAINED] if names_fused(stored) else []
     return {name: values[name] if name in chosen else defaults[name] for name in RULES}
+
+
+def names_fused(stored: Settings) -> bool:
+    """Whether the user has given ``predict_by fused`` for stored work. Earlier releases did not store that."""
+    is_kept = stored.get(HARDLY_TRAINED) == "kept" and stored.get("predict_by") == "fused"
+    return is_kept and HARDLY_TRAINED not in former_rules(version_of(stored))
 
 
 def former_model(version: int, *, recipe: str) -> dict[str, Any]:

@@ -9,7 +9,8 @@ from typing import Any
 from gblend.config import ComputeConfig, TrainConfig
 from gblend.config.automatic_rules import RULES_WITHOUT_FLAG, idle_rules
 from gblend.config.settings import changed_settings, parse_change, to_flags, with_defaults, with_settings
-from gblend.config.versions import BASE_RECIPE, RIVALS, VERSION_KEY, former_rules, version_of
+from gblend.config.train_config import Auto
+from gblend.config.versions import BASE_RECIPE, RIVALS, VERSION_KEY, former_rules, names_fused, version_of
 from gblend.data.clip_index import resolve_modalities
 from gblend.data.split import open_split, strata
 from gblend.estimation.estimate_weights import MIN_CLIPS
@@ -19,7 +20,8 @@ from gblend.methods.average import Average
 from gblend.methods.own_settings import implied_settings
 from gblend.methods.planning import METHOD_SETTINGS, has_fused_head, unread_settings
 from gblend.process.invocation import current_invocation
-from gblend.recipes import RECIPES, UNTIL_LEARNED, small_cpu
+from gblend.recipes import RECIPES
+from gblend.recipes.built_in import entry_of
 from gblend.runs.finished_runs import FinishedRun
 from gblend.runs.identity.run_files import ANNOTATIONS, ANNOTATIONS_FILE, PREDICT_BY
 from gblend.runs.identity.same_splits import has_training_clips_of
@@ -88,10 +90,12 @@ def changed_flags(config: Mapping[str, Any], methods: Sequence[str] = ()) -> lis
     """
     if config.get(BASE_RECIPE) not in RECIPES:
         return None
-    changed = changed_settings(RECIPES[config[BASE_RECIPE]]().to_json(), with_defaults(config))
+    recipe = RECIPES[config[BASE_RECIPE]]()
+    changed = changed_settings(recipe.to_json(), with_defaults(config))
     left_out = {*ABOUT_THE_RUN, *RULES_WITHOUT_FLAG, *idle_rules(with_defaults(config))}
     changed = {name: value for name, value in changed.items() if name not in left_out}
-    if config[BASE_RECIPE] == "features":  # Its batch size depends on the number of clips.
+    changed |= {PREDICT_BY: FUSED} if names_fused(config) else {}
+    if isinstance(recipe.batch_size, Auto):  # It depends on the number of clips.
         changed["batch_size"] = with_defaults(config)["batch_size"]
     if config.get("init") and exists(source := f"{config['init']}/{CONFIG_FILE}"):  # It fills in what has no flag.
         overridden = changed_settings(with_defaults(read_object(source)), with_defaults(config))
@@ -173,7 +177,8 @@ def _average_flags(run: FinishedRun, final: Mapping[str, Any]) -> list[str]:
     method = name_in_row(run.result.method)
     settings = with_defaults(run.config)
     modalities = settings["modalities"]
-    if settings[BASE_RECIPE] != "features" or settings["model"]["tensor_encoder"] != "mlp" or is_custom(method):
+    is_on_features = entry_of(settings[BASE_RECIPE]).reads_added_modalities
+    if not is_on_features or settings["model"]["tensor_encoder"] != "mlp" or is_custom(method):
         return []
     if method == Average().name and settings["blend"]["refit_on"] != "none" and not run.result.fold:
         return []
@@ -213,9 +218,10 @@ def final_settings(run: FinishedRun, data: str) -> dict[str, Any]:
     if method.estimates_weights or method.keeps_best_epoch or settings["init"]:  # The source may know other clips.
         return settings
     has_val = info is not None and "val" in info.splits and "val" in run.result.scores
-    is_short = settings["epochs"] == small_cpu().epochs and not settings["patience"] and not settings["later"]
-    if is_short and settings[BASE_RECIPE] in ("small-cpu", "demo") and has_val:
-        settings |= UNTIL_LEARNED
+    entry = entry_of(settings[BASE_RECIPE])
+    is_short = settings["epochs"] == entry().epochs and not settings["patience"] and not settings["later"]
+    if is_short and has_val:
+        settings |= entry.final_settings
     try:
         data_set = read_dataset_info(data)
         blend = settings["blend"]

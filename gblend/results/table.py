@@ -184,7 +184,7 @@ class ComparisonTable:
         """A sentence for each row with runs that are not scored by the predictor that was asked for."""
         return [
             f"'{row.method}' {'averages two predictors: it ' if row.is_mixed else ''}is scored by {STACK} in "
-            f"{len(row.stacked_seeds)} of {len(row.seeds)} runs, whose fused head was never trained."
+            f"{len(row.stacked_seeds)} of {len(row.seeds)} runs, whose fused head was hardly or never trained."
             for row in self.rows
             if row.stacked_seeds
         ]

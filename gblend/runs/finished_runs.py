@@ -7,6 +7,8 @@ from typing import Any
 import numpy as np
 from jaxtyping import Bool, Float, Int
 
+from gblend.config import TrainConfig
+from gblend.config.automatic_rules import HARDLY_TRAINED
 from gblend.config.versions import upgrade_settings
 from gblend.errors import InputError
 from gblend.methods.names import BUILT_IN
@@ -57,8 +59,13 @@ class FinishedRun:
         return dict(kept[0].train) if kept else {}
 
 
-def read_run(directory: str, predict_by: str | None = None, measure_by: str | None = None) -> FinishedRun:
-    """Read one run directory, compared by a predictor and a metric. None keeps those that it was trained with."""
+def read_run(
+    directory: str, predict_by: str | None = None, measure_by: str | None = None, *, hardly_trained_fused: str = "kept"
+) -> FinishedRun:
+    """Read one run directory, compared by a predictor and a metric. None keeps those that it was trained with.
+
+    ``hardly_trained_fused`` is the setting that comes with ``predict_by``. By default, the user has given it.
+    """
     base = directory.rstrip("/")
     if not exists(directory):
         raise InputError(f"{directory} does not exist; give a run directory or a comparison directory")
@@ -71,7 +78,8 @@ def read_run(directory: str, predict_by: str | None = None, measure_by: str | No
         config = upgrade_settings(read_object(f"{base}/{CONFIG_FILE}"), has_multi_label=has_multi_label)
     if config.get("data"):
         config["data"] = read_location(base, config).path
-    chosen = {PREDICT_BY: predict_by, **({} if measure_by is None else {MEASURE_BY: measure_by})}
+    chosen = {PREDICT_BY: predict_by, HARDLY_TRAINED: hardly_trained_fused}
+    chosen |= {} if measure_by is None else {MEASURE_BY: measure_by}
     if measure_by not in (None, "auto") and not has_metric(result, chosen_metric(chosen)):
         raise InputError(
             f"{directory} has no score by {measure_by}: its clips have several labels, or an earlier version scored "
@@ -92,6 +100,11 @@ def read_run(directory: str, predict_by: str | None = None, measure_by: str | No
         )
     except (json.JSONDecodeError, KeyError, TypeError, AttributeError) as error:
         raise InputError(f"{directory} was not written by this version of gblend ({error}); rerun it") from error
+
+
+def read_run_as(directory: str, config: TrainConfig) -> FinishedRun:
+    """Read one run directory, compared as some settings choose."""
+    return read_run(directory, config.predict_by, config.measure_by, hardly_trained_fused=config.hardly_trained_fused)
 
 
 def keep_choices(run: FinishedRun, measure_by: str) -> None:

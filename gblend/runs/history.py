@@ -7,10 +7,11 @@ from gblend.config import TrainConfig
 from gblend.data.run_data import RunData
 from gblend.methods import Method
 from gblend.networks.model import BlendModel
+from gblend.runs.hardly_trained import is_fused_hardly_trained
 from gblend.runs.learning_check import LearningCheck
 from gblend.runs.missing_modalities import StandInRule, rarely_missing
 from gblend.runs.run_scores import score_split
-from gblend.schemas.heads import FUSED, branch_of, task_key_of
+from gblend.schemas.heads import FUSED, branch_of, branches_of, task_key_of
 from gblend.schemas.run import EpochRecord, HeadScore, main_predictor
 from gblend.scoring.compared_by import chosen_metric, measured_by
 from gblend.training.guessing_losses import guessing_losses
@@ -74,10 +75,12 @@ class RunHistory:
             for snapshot in snapshots_from_state(state):
                 self._add_snapshot(snapshot)
 
-    def score_main_predictor(self, split: str, untrained: tuple[str, ...]) -> HeadScore:
+    def score_main_predictor(
+        self, split: str, untrained: tuple[str, ...], *, replaces_fused: bool = False
+    ) -> HeadScore:
         """Score the model on one split as runs are compared, without its untrained heads."""
         model, metric = self.model, self._metric
-        predictor = main_predictor(self._config.predict_by, model.head_names, untrained)
+        predictor = main_predictor(self._config.predict_by, model.head_names, untrained, replaces_fused=replaces_fused)
         with self._standing_in(untrained):
             score = score_split(
                 model,
@@ -99,6 +102,18 @@ class RunHistory:
         return self._untrained_by(
             each.weights for each in self.records if last_epoch is None or each.epoch <= last_epoch
         )
+
+    def has_hardly_trained_fused(self, last_epoch: int) -> bool:
+        """Whether estimates have left the fused head of an epoch's model hardly trained, but not untrained.
+
+        A fused head without parameters of its own has learned with the other heads.
+        """
+        weights = [each.weights for each in self.records if 0 < each.epoch <= last_epoch]
+        if not (self._method.estimates_weights and is_fused_hardly_trained(weights)):
+            return False
+        of_others = [{head: weight for head, weight in each.items() if branch_of(head) != FUSED} for each in weights]
+        has_parameters = FUSED in branches_of(self._untrained_by(of_others))
+        return has_parameters and FUSED not in branches_of(self._untrained_by(weights))
 
     def _untrained_by(self, weights_by_epoch: Iterable[Mapping[str, float]]) -> tuple[str, ...]:
         model = self.model

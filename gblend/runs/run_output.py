@@ -77,6 +77,7 @@ def finished_result(run: RunSetup, trainer: Trainer | None, scores: RunScores) -
             earlier_workers=tuple(trainer.workers[:-1]),
             refit_epochs=0 if trainer.refitted is None else run.requested.blend.refit_epochs,
             environments=tuple(trainer.environments),
+            hardly_trained_fused=trainer.hardly_trained_fused,
         )
     borrowed_epochs = float(sum(other.branch_epochs for other in _needed_results(run)))
     result = replace(

@@ -15,7 +15,8 @@ from typing import Any
 from torch import Tensor
 
 from gblend.config import TrainConfig
-from gblend.config.versions import VERSION
+from gblend.config.automatic_rules import HARDLY_TRAINED
+from gblend.config.versions import VERSION, former_rules
 from gblend.data.run_data import RunData
 from gblend.estimation.weight_estimator import WeightEstimator
 from gblend.methods import Method, RunSpec
@@ -133,7 +134,16 @@ class RunState:
 
     def score_main_predictor(self, split: str) -> HeadScore:
         """Score the current model on one split as runs are compared; with several tasks, on all of them together."""
-        return self.measured.score_main_predictor(split, self.untrained_heads)
+        is_final = self.is_trained and (self.kept_epoch is None or self.has_kept_parameters)
+        replaces_fused = is_final and self.hardly_trained_fused == "replaced"
+        return self.measured.score_main_predictor(split, self.untrained_heads, replaces_fused=replaces_fused)
+
+    @property
+    def hardly_trained_fused(self) -> str:
+        """`gblend.schemas.run.RunResult.hardly_trained_fused` of `final_model`, once the training has ended."""
+        applies = HARDLY_TRAINED not in former_rules(self.settings_version)
+        is_hardly_trained = applies and self.measured.has_hardly_trained_fused(self.final_epoch)
+        return self.config.hardly_trained_fused if is_hardly_trained else ""
 
     @property
     def untrained_heads(self) -> tuple[str, ...]:

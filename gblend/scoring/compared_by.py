@@ -4,6 +4,7 @@ from collections.abc import Callable, Mapping
 from dataclasses import replace
 from typing import Any
 
+from gblend.config.automatic_rules import HARDLY_TRAINED
 from gblend.schemas.heads import FUSED, branch_of, branches_of, head_name, heads_by_task
 from gblend.schemas.run import MEAN, HeadScore, RunResult, ScoresBySplit
 
@@ -11,6 +12,8 @@ from gblend.schemas.run import MEAN, HeadScore, RunResult, ScoresBySplit
 def as_compared(result: RunResult, settings: Mapping[str, Any]) -> RunResult:
     """Return the same run, compared by the predictor and the metric that the settings of a run choose."""
     predictor = settings.get("predict_by")
+    if result.hardly_trained_fused and predictor is not None:
+        result = replace(result, hardly_trained_fused=settings.get(HARDLY_TRAINED, result.hardly_trained_fused))
     return with_metric(result if predictor is None else with_predictor(result, predictor), chosen_metric(settings))
 
 

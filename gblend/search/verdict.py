@@ -2,9 +2,11 @@
 
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, replace
+from functools import partial
 from operator import attrgetter
 from statistics import fmean
 
+from gblend.config.automatic_rules import HARDLY_TRAINED
 from gblend.methods import label_of_row
 from gblend.results.answers import what_narrows
 from gblend.results.class_coverage import class_coverage_notes
@@ -15,7 +17,9 @@ from gblend.results.stored_predictions import StoredPredictions
 from gblend.results.table import ComparisonTable, MethodRow
 from gblend.results.text_format import decimal, seeds_text, with_interval
 from gblend.runs.finished_runs import read_run
+from gblend.runs.model_notes import hardly_trained_notes
 from gblend.runs.noisy_weights import noisy_weight_notes
+from gblend.runs.schedule_notes import schedule_notes
 from gblend.schemas.heads import FUSED, branches_of
 from gblend.schemas.run import BEST_HEAD, MEAN, STACK, RunResult
 from gblend.scoring.head_metrics import metric_text
@@ -55,8 +59,9 @@ def compare_rows(directories: Mapping[str, Sequence[str]]) -> FinalResult | None
     """Compare the finished runs of each row, by the predictor of the winner. None without any."""
     if not directories:
         return None
-    predictor = read_run(directories[WINNER][0]).config["predict_by"]
-    runs = {row: [read_run(run, predictor) for run in of_row] for row, of_row in directories.items()}
+    of_winner = read_run(directories[WINNER][0]).config
+    read_alike = partial(read_run, predict_by=of_winner["predict_by"], hardly_trained_fused=of_winner[HARDLY_TRAINED])
+    runs = {row: [*map(read_alike, of_row)] for row, of_row in directories.items()}
     finished = [replace(run, result=replace(run.result, method=row)) for row, own in runs.items() for run in own]
     results = [run.result for run in finished]
     stored = StoredPredictions(finished)
@@ -72,7 +77,8 @@ def compare_rows(directories: Mapping[str, Sequence[str]]) -> FinalResult | None
         if (count := sum(map(has_diverged, of_row)))
     ]
     labelled = (replace(run, result=replace(run.result, method=labels[run.result.method])) for run in finished[::-1])
-    noisy = noisy_weight_notes([*{run.directory: run for run in labelled}.values()])  # Rows may share their runs.
+    distinct = [*{run.directory: run for run in labelled}.values()]  # Rows may share their runs.
+    of_runs = [*noisy_weight_notes(distinct), *hardly_trained_notes(distinct), *schedule_notes(distinct)]
     of_clips = [*stored.notes(tables[0].split), *class_coverage_notes(finished)]
     others = {row: name for row, name in BASELINES.items() if directories.get(row) != directories[WINNER]}
     return FinalResult(
@@ -80,7 +86,7 @@ def compare_rows(directories: Mapping[str, Sequence[str]]) -> FinalResult | None
         labelled_tables=tuple(_for_readers(table, labels, directories) for table in tables),
         legend=_legend(labels),
         headline=_against_no_search(tables[0], is_same=directories[WINNER] == directories.get(UNSEARCHED)),
-        facts=(*compare_with(tables[0], WINNER, others), *better, *diverged, *noisy, *of_clips),
+        facts=(*compare_with(tables[0], WINNER, others), *better, *diverged, *of_runs, *of_clips),
     )
 
 

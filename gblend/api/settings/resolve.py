@@ -36,7 +36,7 @@ from gblend.api.settings.weight_settings import (
     with_width_of_audio_weights,
 )
 from gblend.config import ComputeConfig, TrainConfig
-from gblend.config.automatic_rules import RULES_WITHOUT_FLAG
+from gblend.config.automatic_rules import HARDLY_TRAINED, RULES_WITHOUT_FLAG
 from gblend.config.compute_config import GPU_SETTINGS
 from gblend.config.data_basis import DataBasis
 from gblend.config.model_config import AFTER_REGRESSION
@@ -227,6 +227,8 @@ def _chosen_settings(
         Origin.USER: {} if isinstance(given, TrainConfig) else changes,  # A configuration has them already.
     }
     traced = TracedConfig(config=start, origins=origins).set(layers)
+    if traced.config.predict_by == "fused" and not traced.is_open("predict_by"):
+        traced = traced.set({traced.origin("predict_by"): {HARDLY_TRAINED: "kept"}})
     return traced, built_in_defaults(recipe) if is_all_read else recipe.with_settings(scheduled)
 
 

@@ -6,7 +6,7 @@ from dataclasses import dataclass
 from typing import Any, TypeVar
 
 from gblend.config import TrainConfig
-from gblend.config.automatic_rules import RULES
+from gblend.config.automatic_rules import HARDLY_TRAINED, RULES
 from gblend.config.roles import Role, names_with
 from gblend.config.settings import flatten_settings, settings_to_repeat
 from gblend.config.versions import VERSION, VERSION_KEY, version_of
@@ -97,7 +97,7 @@ def version_of_new_run(config: TrainConfig, *, group: str, needed: Iterable[str]
         for folder in (f"{group}/runs", f"{group}/probes"):
             files += [f"{folder}/{name}/{CONFIG_FILE}" for name in list_directory(folder)]
     earliest = min((version_of(read_object(file)) for file in files if exists(file)), default=VERSION)
-    chooses_rules = settings_to_repeat(TrainConfig(name=config.name), config).keys() & set(RULES)
+    chooses_rules = settings_to_repeat(TrainConfig(name=config.name), config).keys() & (RULES.keys() - {HARDLY_TRAINED})
     if earliest <= WITHOUT_RULES and not chooses_rules:
         return WITHOUT_RULES
     return max(earliest, RULES_AS_SETTINGS)
@@ -110,7 +110,8 @@ def settings_to_keep(directory: str, settings: dict[str, Any]) -> dict[str, Any]
     """
     path = f"{directory}/{CONFIG_FILE}"
     stored = read_object(path) if exists(path) else settings
-    return {**stored, **{name: settings[name] for name in (PREDICT_BY, MEASURE_BY)}}
+    choices = (PREDICT_BY, MEASURE_BY, *stored.keys() & {HARDLY_TRAINED})
+    return {**stored, **{name: settings[name] for name in choices}}
 
 
 @dataclass(frozen=True, kw_only=True, slots=True)

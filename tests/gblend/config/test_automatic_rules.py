@@ -11,15 +11,16 @@ TODAY = gb.TrainConfig(name="")
 
 
 def test_former_values_are_those_that_earlier_work_has_stored_in_this_order():
-    of_10 = [("untrained_start", "measured")]
+    of_11 = [("hardly_trained_fused", "kept")]
+    of_10 = [("untrained_start", "measured"), *of_11]
     of_9 = [("model.flow_first_layer", "frozen"), ("input.segment_flow", "own-segments"), ("stack_sum", "one"), *of_10]
     of_8 = [("pass_windows", "repeated"), *of_9]
     of_7 = [("model.fused_dropout_position", "before-projection"), *of_8]
     names = ["keep_epoch_0", "stand_in", "default_windows", "model.fitted_features", "model.block_order"]
     of_6 = [*zip(names, ["if-better", "always", "encoders", "eval", "forward"], strict=True), *of_7]
     of_5 = [*zip(names, ["never", "never", "recipe", "train", "registered"], strict=True), *of_7]
-    expected = [*[of_5] * 5, of_6, of_7, of_8, of_9, of_10, []]
-    assert [[*former_rules(version).items()] for version in range(1, 12)] == expected
+    expected = [*[of_5] * 5, of_6, of_7, of_8, of_9, of_10, of_11, []]
+    assert [[*former_rules(version).items()] for version in range(1, 13)] == expected
 
 
 @pytest.mark.parametrize("name", RULES)
