@@ -26,6 +26,7 @@ from gblend.runs.identity.run_files import ANNOTATIONS, ANNOTATIONS_FILE, MEASUR
 from gblend.runs.identity.same_work import CODE, CODE_KEYS, code_changes, stored_code
 from gblend.runs.identity.starting_weights import WEIGHT_CHECKSUMS
 from gblend.schemas.run import OUTPUTS_FILE
+from gblend.storage.dataset_files import DamagedFileError
 from gblend.storage.files import exists
 
 
@@ -58,15 +59,17 @@ def report_on(
         # Clips are cut by the setting ``input`` of the runs, if all agree.
         cut, configs = runs[0].config.get("input"), [run.config for run in runs]
         config = with_settings(InputConfig(), cut) if cut and "input" not in differing_settings(configs) else None
-        samples, summary = (
-            load_samples(path, config=config, per_split=clips_per_split) if clips_per_split > 0 else (),
-            summarize_dataset(path, with_texts=True),
-        )
+        summary = summarize_dataset(path, with_texts=True)
+        samples = load_samples(path, config=config, per_split=clips_per_split) if clips_per_split > 0 else ()
+    except DamagedFileError as error:
+        notes.append(f"Sample clips are left out: {error}.")
     except (ValueError, OSError) as error:
         if data:
             raise
         # Without the data, the page shows the runs and says what is missing.
         notes.append(f"Sample clips and the data section are left out: {error}.")
+    if unread := sorted({name for sample in samples for name in sample.unread}):
+        notes.append(f"Sample clips are shown without {' and '.join(unread)} where its files are missing or damaged.")
     best = comparison.run_of(comparison.advice.method)
     if next_steps is None:  # Without the data, no command could run.
         next_steps = [] if best is None or summary is None else _next_steps(best, path)

@@ -43,7 +43,7 @@ def load_mistakes(run: FinishedRun, data: str, *, split: str) -> list[TaskMistak
 
     def read(clip_id: str) -> StoredClip | None:
         at = clip_ids.index(clip_id)
-        return None if reader is None else reader.read(index.shards[at], int(index.rows[at]))
+        return None if reader is None else reader.read_intact(index.shards[at], int(index.rows[at]))
 
     previews = Previews(read, info.features)
 

@@ -15,7 +15,7 @@ import base64
 import io
 from collections import Counter
 from collections.abc import Mapping, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 
 import numpy as np
 from jaxtyping import Float32, UInt8
@@ -64,6 +64,8 @@ class SampleClip:
     """Horizontal and vertical displacement from one frame to the next, in pixels of the shown frame."""
     logmel: Float32[np.ndarray, "frames mels"] | None = None
     """Natural logarithm of the energy in each mel band, as stored."""
+    unread: tuple[str, ...] = ()
+    """Modalities whose file is missing or damaged."""
 
 
 def load_samples(
@@ -85,10 +87,12 @@ def load_samples(
             chosen = min(remaining, key=lambda i: times_shown[texts[i]])
             remaining.remove(chosen)
             times_shown[texts[chosen]] += 1
-            stored = reader.read(index.shards[chosen], int(index.rows[chosen]))
-            samples.append(
-                decode_sample(stored, info, config, clip_id=index.clip_ids[chosen], split=split, label=texts[chosen])
+            shard = index.shards[chosen]
+            stored = reader.read_intact(shard, int(index.rows[chosen]))
+            sample = decode_sample(
+                stored, info, config, clip_id=index.clip_ids[chosen], split=split, label=texts[chosen]
             )
+            samples.append(replace(sample, unread=tuple(name for of, name in reader.damaged if of == shard)))
     return tuple(samples)
 
 

@@ -177,6 +177,7 @@ def open_evaluation(
         memory=ClipMemory(files, info, None if loader is None else loader.memory_bytes),
         views=views,
     ).with_windows_of(inputs.features)
+    clips.require_intact_tensors()
     notes += info.split_warnings
     notes += _leak_notes(trained, clips, info, data=data, split=split, is_own=is_own)
     if loader is not None:

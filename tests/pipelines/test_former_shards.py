@@ -29,6 +29,7 @@ def shards_in(data):
     return sorted(f"{path.parent.name}/{path.name}" for path in data.glob("*/0*"))
 
 
+@pytest.mark.guarantee("lost-files")
 @pytest.mark.parametrize("lost", ["nothing", "former.json", "dataset.json"])
 @pytest.mark.parametrize("times", [1, 3])
 def test_a_replaced_shard_does_not_return_in_a_mirror(clips, lines, times, lost):

@@ -59,6 +59,7 @@ def refused(clips, match, **options):
     assert files_in(clips.data) == before
 
 
+@pytest.mark.guarantee("lost-files")
 @pytest.mark.parametrize("options", [{}, {"on_change": "redo"}, {"erase_removed": True}])
 def test_without_the_videos_a_job_stops_before_it_changes_anything(clips, options):
     lose_flow(clips)
@@ -193,6 +194,25 @@ def test_features_are_read_again_and_their_column_stays(one_process, tmp_path):
     refused(clips, rf"{SHARD}/pose\.arrow")
     clips.store()
     assert files_in(clips.data) == before
+
+
+@pytest.mark.report
+def test_a_run_and_its_report_need_no_other_modality(clips, tmp_path):
+    lose_flow(clips)
+    (clips.data / SHARD / "levels.arrow").unlink()
+    harm.cut(clips.data / SHARD / "speech.arrow")
+    for file in clips.data.glob("*/*/waveform.arrow"):
+        harm.zero_values(file)
+    gb.fit(
+        clips.data,
+        ON_FRAMES.with_settings({"modalities": ["rgb", "logmel"], "epochs": 1}),
+        method="equal",
+        out=tmp_path / "run",
+        compute=HERE,
+    )
+    page = (tmp_path / "run/report.html").read_text()
+    assert "Sample clips are shown without flow" in page
+    assert "data:image/webp" in page
 
 
 @pytest.mark.parametrize("name", MODALITIES)

@@ -158,18 +158,19 @@ class History:
     def edit_copy_over_an_earlier_state(self):
         mirror = self.clips.root / "mirror"
         harm.sync(self.clips.data, mirror)
-        for _ in range(self.random.randint(1, 3)):
-            self.random.choice([self.edit_replace, self.edit_replace, self.edit_erase, self.edit_add])()
-            self.update()
+        others = self.random.choices([self.edit_replace, self.edit_erase, self.edit_add], k=self.random.randint(0, 2))
+        for edit in (*others, self.edit_replace):
             if self.random.random() < 0.3:
                 harm.sync(self.clips.data, mirror)
+            edit()
+            self.update()
         before = harm.stored_rows(self.clips.data)
         harm.sync(self.clips.data, mirror)
         shutil.rmtree(self.clips.data)
         mirror.rename(self.clips.data)
         for has_files in self.random.sample([False, True], 2):
-            self.try_job(before, has_files=has_files)
-            self.try_job(before, has_files=has_files)
+            self.try_job(before, has_files=has_files, is_plain=True)  # Others would delete the former shards at once.
+        self.try_job(before, has_files=self.random.random() < 0.5)
 
     def damage(self, how):
         """Harm one file, try a job without and with the videos, and then do what the errors say."""
@@ -194,14 +195,14 @@ class History:
             file.unlink()
         self.require_rows(before, harm.stored_rows(self.update().path))
 
-    def try_job(self, before, *, has_files, unreadable=None):
+    def try_job(self, before, *, has_files, unreadable=None, is_plain=False):
         """Run some `preprocess`. It is refused and changes nothing, or the clips have what they had ``before``."""
-        options = self.random.choice([{}, {}, {"on_change": "redo"}, {"erase_removed": True}])
+        options = {} if is_plain else self.random.choice([{}, {}, {"on_change": "redo"}, {"erase_removed": True}])
         if options.get("erase_removed") and self.random.random() < 0.7:
             self.edit_withdraw()
         if self.clips.has_videos and self.random.random() < 0.3:
             options["modalities"] = (self.random.choice(self.clips.modalities),)
-        if self.clips.has_videos and not has_files and self.random.random() < 0.2:
+        if self.clips.has_videos and not (has_files or is_plain) and self.random.random() < 0.2:
             options |= {"on_change": "redo", "rgb": replace(self.clips.rgb, fps=5.0)}
         print(f"{has_files=}", options)
         manifest, files = self.clips.manifest(), files_in(self.clips.data)
