@@ -16,9 +16,10 @@ from torch import Tensor
 
 from benchmarks.shared.table import table
 from gblend.config import EncodersConfig, ModelConfig, TrainConfig
+from gblend.data.empty_inputs import MEASURED_CLIPS
 from gblend.networks.make_model import make_model
 from gblend.networks.model import BlendModel
-from gblend.runs.memory_count import MEASURED_CLIPS, count_memory
+from gblend.runs.memory_count import count_memory
 from gblend.training.step import set_modes
 
 CLIPS = 8

@@ -42,7 +42,7 @@ from gblend.data.inputs import to_inputs
 from gblend.data.run_data import RunData
 from gblend.networks.make_model import make_model
 from gblend.networks.model import BlendModel
-from gblend.networks.prepare import prepare_for_training
+from gblend.networks.prepare import prepare_for_training, restoring_backends
 from gblend.recipes import RECIPES
 from gblend.schemas import FeatureSpec
 from gblend.schemas.heads import FUSED
@@ -98,8 +98,10 @@ def gblend_loop(
     config: TrainConfig,
     weights: Mapping[str, float],
     after_step: AfterStep,
+    *,
+    compute: ComputeConfig,
 ) -> None:
-    """Train with `gblend.training.loop`."""
+    """Train with `gblend.training.loop`. Only this loop calls compiled encoders."""
     data = RunData(
         train=windows,
         train_slice=[0],
@@ -110,7 +112,9 @@ def gblend_loop(
     )
     learner = Learner(model=model, weights=weights, optimizer=make_optimizer(model, config))
     position = EpochRange(start_epoch=0, epochs=config.epochs)
-    train_networks(TrainState(learners=[learner]), data, config, epoch_range=position, seed=0, after_step=after_step)
+    state = TrainState(learners=[learner])
+    with restoring_backends(compute):
+        train_networks(state, data, config, epoch_range=position, seed=0, after_step=after_step)
 
 
 def compare(config: TrainConfig, modalities: tuple[str, ...], heads: str, device: torch.device, args: Any) -> list[Any]:
@@ -130,7 +134,10 @@ def compare(config: TrainConfig, modalities: tuple[str, ...], heads: str, device
     steps_per_epoch = round(args.clips / config.batch_size)
     steps = 1 if device.type == "cpu" else steps_per_epoch
     turns = in_turns(
-        [partial(loop, model, windows, config, weights) for loop in (plain_loop, gblend_loop)],
+        [
+            partial(loop, model, windows, config, weights)
+            for loop in (plain_loop, partial(gblend_loop, compute=compute))
+        ],
         steps=steps,
         clock=clock_of(device),
     )

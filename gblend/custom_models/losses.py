@@ -1,7 +1,6 @@
 """The loss of every sample for every head of a user's model, and which outputs and labels a loss can mean."""
 
 from collections.abc import Callable, Iterable, Mapping
-from contextlib import nullcontext
 from dataclasses import dataclass
 from typing import Any
 
@@ -11,7 +10,6 @@ from torch import Tensor, nn
 
 from gblend.custom_models.batches import Forward, forward_batch
 from gblend.errors import InputError
-from gblend.networks.model import BlendModel, eager
 from gblend.training.loss import clip_losses
 
 SampleLoss = Callable[[Tensor, Tensor], Tensor]
@@ -41,7 +39,7 @@ def measure_samples(
     """Measure the loss of every sample for every head, without gradients. The model stays in eval mode."""
     network.eval()
     parts_by_head: dict[str, list[MeasuredHead]] = {}
-    with torch.no_grad(), eager(network) if isinstance(network, BlendModel) else nullcontext():
+    with torch.no_grad():
         for batch in batches:
             for head, (logits, labels) in pair_by_head(*forward(network, batch), loss=loss).items():
                 parts_by_head.setdefault(head, []).append(_measure_batch(head, logits, labels, loss))

@@ -18,11 +18,12 @@ from gblend.estimation.estimate_weights import ProbeLosses, probe_losses
 from gblend.networks import distributed
 from gblend.networks.make_model import make_model
 from gblend.networks.model import BlendModel
-from gblend.networks.prepare import prepare_for_training
+from gblend.networks.prepare import prepare_for_training, restoring_backends
 from gblend.process.phases import phase
 from gblend.schemas.features import fingerprint_of
 from gblend.schemas.heads import branch_of
 from gblend.storage.documents import to_json
+from gblend.training.compile_ahead import compile_ahead
 from gblend.training.loop import EpochRange, train_networks
 from gblend.training.optimizer import make_optimizer
 from gblend.training.snapshots import LossSnapshot, snapshots_from_state, snapshots_to_state, take_snapshot
@@ -279,7 +280,9 @@ def run_probe(task: ProbeTask, branch: str, data: RunData, *, device: torch.devi
     if task.keeps_measured_features:
         model.keep_measured_features()
     alone = model.branch(branch).to(device)
-    prepare_for_training(alone, config, compute)
-    probes = Probes(model=alone, data=data, config=config, epoch_range=task.epoch_range, seed=task.seed)
-    probes.run()
+    with restoring_backends(compute):
+        prepare_for_training(alone, config, compute)
+        compile_ahead(alone, data, config)
+        probes = Probes(model=alone, data=data, config=config, epoch_range=task.epoch_range, seed=task.seed)
+        probes.run()
     return snapshots_to_state(probes.snapshots[branch])

@@ -7,7 +7,7 @@ import torch
 
 from gblend.data.batches import Batch
 from gblend.networks import distributed
-from gblend.networks.model import BlendModel, eager, eval_mode
+from gblend.networks.model import BlendModel, eval_mode
 from gblend.schemas.heads import FUSED, head_name
 from gblend.training.step_hooks import StepHook
 
@@ -41,7 +41,7 @@ def label_scores(model: BlendModel, batch: Batch) -> dict[str, float]:
     sums = []
     for name in model.modalities:
         alone = {other: mask if other == name else torch.zeros_like(mask) for other, mask in present.items()}
-        with eager(model), eval_mode(model):
+        with eval_mode(model):
             logits = model(batch.arrays, alone)
         for key, label in batch.labels.items():
             mask = present[name].to(label.device) & (label >= 0)

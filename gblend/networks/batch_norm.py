@@ -100,16 +100,7 @@ def _sharing(kind: type[Norm], norm: _BatchNorm) -> Norm:
     return synced.train(norm.training)
 
 
-_FORWARDS = {kind: kind.forward for kind in (SyncedBatchNorm, GpuSyncedBatchNorm)}
-
-
-def exclude_from_compilation() -> None:
-    """Exclude the communication between workers from compiled code.
-
-    Call this only where something is compiled: it imports the compiler, which takes seconds.
-    """
-    for kind, forward in _FORWARDS.items():
-        kind.forward = cast(Any, torch.compiler.disable(forward))
+SYNCED = (SyncedBatchNorm, GpuSyncedBatchNorm)
 
 
 def sync_batch_norm(model: nn.Module) -> None:
@@ -117,7 +108,7 @@ def sync_batch_norm(model: nn.Module) -> None:
     is_on_cpu = all(parameter.is_cpu for parameter in model.parameters())
     children = [(module, *child) for module in model.modules() for child in module.named_children()]
     for module, name, child in children:
-        if not isinstance(child, _BatchNorm) or type(child) in _FORWARDS:
+        if not isinstance(child, _BatchNorm) or type(child) in SYNCED:
             continue
         if type(child) not in REPLACEABLE:
             raise InputError(
@@ -129,7 +120,7 @@ def sync_batch_norm(model: nn.Module) -> None:
 
 def has_synced_batch_norm(model: nn.Module) -> bool:
     """Return whether `sync_batch_norm` has replaced any layer."""
-    return any(type(part) in _FORWARDS for part in model.modules())
+    return any(type(part) in SYNCED for part in model.modules())
 
 
 def can_sync_batch_norm(model: nn.Module) -> bool:

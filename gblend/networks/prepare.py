@@ -7,7 +7,7 @@ versions are refused.
 
 import logging
 from collections.abc import Iterator
-from contextlib import contextmanager
+from contextlib import contextmanager, nullcontext
 from typing import Any
 
 import torch
@@ -18,7 +18,8 @@ from gblend.errors import InputError
 from gblend.networks import distributed
 from gblend.networks.backbones.backbone import PatchLayer
 from gblend.networks.backbones.encoder import PretrainedEncoder
-from gblend.networks.batch_norm import exclude_from_compilation, has_synced_batch_norm, sync_batch_norm
+from gblend.networks.batch_norm import has_synced_batch_norm, sync_batch_norm
+from gblend.networks.compiling import compiler_settings
 from gblend.networks.gpu_support import OLDER_GPUS
 from gblend.networks.model import BlendModel
 from gblend.networks.resnet import Trunk
@@ -48,11 +49,10 @@ def prepare_for_training(model: BlendModel, config: TrainConfig, compute: Comput
     if compute.compile == "inductor":
         if has_synced_batch_norm(model) and distributed.rank() == 0:
             logger.warning(
-                "warning: with --batch-norm sync, --compile inductor leaves the convolutions beside BatchNorm layers "
-                "uncompiled, and gains little; use --batch-norm local, or leave --compile out"
+                "warning: with --batch-norm sync, --compile inductor leaves the encoders with BatchNorm layers "
+                "uncompiled; use --batch-norm local, or leave --compile out"
             )
-        exclude_from_compilation()
-        model.compile_parts()
+        model.set_compiled(True)
 
 
 def prepare_backends(network: nn.Module, compute: ComputeConfig) -> None:
@@ -70,12 +70,19 @@ def prepare_backends(network: nn.Module, compute: ComputeConfig) -> None:
 
 
 @contextmanager
-def restoring_backends() -> Iterator[None]:
-    """Undo `prepare_backends` after a ``with`` block, because the process may be the user's."""
+def restoring_backends(compute: ComputeConfig | None = None) -> Iterator[None]:
+    """Undo `prepare_backends` after a ``with`` block, because the process may be the user's.
+
+    A block that trains names its ``compute``, and has the settings of the compiler for its time.
+    """
     benchmark, triton = torch.backends.cudnn.benchmark, _native_triton()
     was_enabled = triton is not None and triton.enabled
+    compiler = nullcontext()
+    if compute is not None and compute.compile == "inductor":
+        compiler = compiler_settings(cores=compute.cpus_per_worker)
     try:
-        yield
+        with compiler:
+            yield
     finally:
         torch.backends.cudnn.benchmark = benchmark
         if triton is not None and was_enabled and not triton.enabled:

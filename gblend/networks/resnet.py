@@ -100,10 +100,14 @@ class Trunk(nn.Module):
             if isinstance(part, nn.Conv2d | nn.Conv3d):
                 part.weight.data = part.weight.data.contiguous(memory_format=self._memory_format)
 
+    def in_memory_format(self, x: Tensor) -> Tensor:
+        """Return an input in the memory format of the feature maps."""
+        # Unlike `contiguous`, `to` also gives maps of one channel the strides by which layers tell the format.
+        return x.to(memory_format=self._memory_format)
+
     def forward(self, x: Tensor) -> Tensor:
         """Map (batch, channels, time, height, width) or (batch, channels, time, mel) to features."""
-        # Unlike `contiguous`, `to` also gives maps of one channel the strides by which layers tell the format.
-        x = self.stages(self.stem(x.to(memory_format=self._memory_format)))
+        x = self.stages(self.stem(self.in_memory_format(x)))
         return x if self.pool is None else self.pool(x).flatten(1)
 
     def start(self, stages: int) -> "Trunk":

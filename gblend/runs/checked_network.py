@@ -10,14 +10,15 @@ from torch import Tensor, nn
 from torch.autograd.graph import saved_tensors_hooks
 
 from gblend.config import ComputeConfig, TrainConfig
+from gblend.data.empty_inputs import MEASURED_CLIPS, empty_inputs
 from gblend.data.run_data import RunData
 from gblend.errors import InputError
 from gblend.methods import find_method
 from gblend.networks.backbones.audio_from_transformers import AudioFeatures
 from gblend.networks.backbones.encoder import PretrainedEncoder
 from gblend.networks.prepare import prepare_for_training, require_audio_rate, restoring_backends
+from gblend.networks.resnet import Trunk
 from gblend.runs.flow_notes import planned_flow_notes
-from gblend.runs.memory_count import MEASURED_CLIPS, empty_inputs
 from gblend.runs.source_run import start_model
 from gblend.runs.unused_settings import RunFacts
 from gblend.training.precise_bn import trained_norms
@@ -33,6 +34,7 @@ class CheckedNetwork:
     has_whisper: bool
     trains_encoders: bool
     trains_batch_norm: bool
+    has_only_trunks: bool
     flow_notes: tuple[str, ...]
 
 
@@ -45,6 +47,7 @@ def run_facts(loaded: RunData, networks: Sequence[CheckedNetwork]) -> RunFacts:
         has_whisper=any(network.has_whisper for network in networks),
         trains_encoders=any(network.trains_encoders for network in networks),
         trains_batch_norm=any(network.trains_batch_norm for network in networks),
+        has_only_trunks=all(network.has_only_trunks for network in networks),
     )
 
 
@@ -81,6 +84,7 @@ def check_network(
         has_whisper=has_whisper,
         trains_encoders=trains_encoders,
         trains_batch_norm=bool(trained_norms(network)),
+        has_only_trunks=all(isinstance(encoder, Trunk) for encoder in network.encoders.values()),
         flow_notes=tuple(planned_flow_notes(network, config, methods)),
     )
 

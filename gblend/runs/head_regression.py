@@ -21,7 +21,7 @@ from gblend.data.stored_clip_dataset import StoredClipDataset, WindowDataset
 from gblend.methods.linear import CHOICE_CLIPS, Examples, fit_by_val_loss
 from gblend.networks import distributed
 from gblend.networks.fusion import FillingFusion
-from gblend.networks.model import BlendModel, eager, eval_mode
+from gblend.networks.model import BlendModel, eval_mode
 from gblend.networks.unimodal_head import DropoutLinear
 from gblend.schemas import FeatureSpec
 from gblend.scoring.combine_heads import head_mask
@@ -103,7 +103,7 @@ def _last_layers(model: BlendModel) -> dict[str, nn.Linear]:
 def _examples(model: BlendModel, outputs: ClipOutputs, *, branch: str, key: str) -> Examples:
     """Return the inputs of a head's last layer, for the clips that count for the head in one task."""
     head, labels = model.heads[branch], outputs.labels[key]
-    with eager(model), eval_mode(model):
+    with eval_mode(model):
         inputs = model.head_input(branch, outputs.features, outputs.present)
         inputs = head[:-1](inputs) if isinstance(head, nn.Sequential) else inputs
     counted = head_mask(branch, outputs.present) & labelled(labels)

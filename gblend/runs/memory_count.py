@@ -13,16 +13,10 @@ from torch import Tensor
 from torch.utils._python_dispatch import TorchDispatchMode
 
 from gblend.config import TrainConfig
-from gblend.data.choose_window import Window
-from gblend.data.inputs import cut_window, to_inputs
-from gblend.data.run_data import RunData
-from gblend.data.stored_clip import StoredClip
+from gblend.data.empty_inputs import MEASURED_CLIPS
 from gblend.networks.model import BlendModel
 from gblend.networks.resnet import Trunk
 from gblend.training.forward_pass import MEASURE_BATCH, clips_to_measure
-
-MEASURED_CLIPS = 2
-"""Number of clips to measure. BatchNorm needs at least two."""
 
 CONTEXT_BYTES = 2 * 2**30
 """Allowance for the CUDA context, NCCL and the workspace of cuDNN."""
@@ -65,16 +59,6 @@ class MemoryCount:
         measured = min(MEASURE_BATCH, clips_to_measure(input_bytes=self.input_bytes, gpu_bytes=gpu_bytes))
         measuring = measured * (self.input_bytes + self.measuring_bytes)
         return CONTEXT_BYTES + FRAGMENTATION * (MODELS * self.model_bytes + max(training, measuring))
-
-
-def empty_inputs(data: RunData, config: TrainConfig) -> dict[str, Tensor]:
-    """Return the inputs of `MEASURED_CLIPS` clips without content."""
-    own = {name: torch.zeros(MEASURED_CLIPS, *shape) for name, shape in data.shapes.items()}
-    central = Window(start_frame=0, top=0.5, left=0.5, mirrored=False)
-    modalities = tuple(name for name in data.modalities if name not in own)
-    arrays = cut_window(StoredClip(), central, config.input, data.spec, modalities)
-    stored = {name: torch.from_numpy(array).expand(MEASURED_CLIPS, *array.shape) for name, array in arrays.items()}
-    return to_inputs({**stored, **own}, data.spec)
 
 
 def count_memory(

@@ -123,7 +123,11 @@ class Runner:
         own = copy.copy(self)
         own.config = with_own_settings(spec.method, self.config)
         clips = len(self.data.train)
-        with redirect_log(self.say), restoring_backends(), using_gpu_memory(self.device, own.config, clips=clips):
+        with (
+            redirect_log(self.say),
+            restoring_backends(self.compute),
+            using_gpu_memory(self.device, own.config, clips=clips),
+        ):
             return own._run(spec, directory, needed or {})
 
     def _run(self, spec: RunSpec, directory: str, needed: Mapping[str, str]) -> RunResult:

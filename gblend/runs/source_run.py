@@ -6,6 +6,7 @@ from gblend.config import TrainConfig
 from gblend.config.feature_differences import described_differences
 from gblend.config.roles import Role, names_with
 from gblend.config.settings import setting_differences, setting_of
+from gblend.data.empty_inputs import empty_inputs
 from gblend.data.run_data import RunData
 from gblend.data.run_dataset_info import RunDatasetInfo
 from gblend.errors import InputError
@@ -15,7 +16,6 @@ from gblend.networks.encoders import CustomEncoder
 from gblend.networks.make_model import make_model
 from gblend.networks.model import BlendModel
 from gblend.networks.transfer import Transfer, class_rows, transfer
-from gblend.runs.memory_count import empty_inputs
 from gblend.runs.trained_network import TrainedNetwork, load_source
 from gblend.schemas.features import STORED_MODALITIES
 from gblend.schemas.heads import FUSED

@@ -34,6 +34,7 @@ from gblend.runs.run_state import RunState
 from gblend.runs.saver import RunSaver
 from gblend.runs.step_monitor import StepMonitor
 from gblend.runs.trained_layers import describe_trained_layers
+from gblend.training.compile_ahead import compile_ahead
 from gblend.training.loop import RUN_STREAM, EpochRange, continue_refit, train_networks
 from gblend.training.precise_bn import estimate_statistics
 from gblend.training.train_state import State, with_prefix, without_prefix
@@ -70,6 +71,8 @@ class Trainer(RunState):
     def train(self) -> None:
         """Train from the current state to the end of the run."""
         self.divergence.watch(self.train_state)
+        if self.stage in ("start", "weights", "epochs") and not self.method.has_solver:
+            compile_ahead(self.model, self.data, self.config)
         if not self.history:
             self._start()
         elif self.train_state.epoch > 0 and self.train_state.step == 0 and self.refit_state is None:

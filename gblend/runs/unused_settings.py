@@ -48,6 +48,8 @@ class RunFacts:
     trains_encoders: bool
     """Whether an encoder has a parameter that is not frozen."""
     trains_batch_norm: bool
+    has_only_trunks: bool
+    """Whether all encoders are built-in residual networks."""
 
 
 def unused_settings(methods: Iterable[tuple[str, TrainConfig]], facts: RunFacts) -> dict[str, str]:

@@ -13,7 +13,7 @@ from gblend.data.batches import Batch, measuring_loader
 from gblend.data.inputs import to_inputs
 from gblend.data.stored_clip_dataset import WindowDataset
 from gblend.networks import distributed
-from gblend.networks.model import BeforeFusion, BlendModel, eager
+from gblend.networks.model import BeforeFusion, BlendModel
 from gblend.networks.tensor_encoders import PooledMlp, TemporalPooling, TensorEncoder
 from gblend.schemas import FeatureSpec
 from gblend.schemas.heads import FUSED, branch_of, task_key_of
@@ -109,7 +109,7 @@ def measure_batch(
     present = {name: moved.present[name] & (name not in without) for name in model.modalities}
     shown = {name: mask for name, mask in present.items() if name not in without}  # All that a fused head can need.
     features: dict[str, Tensor] = {}
-    with torch.no_grad(), eager(model), bf16_autocast(device) if precision == "bf16" else nullcontext():
+    with torch.no_grad(), bf16_autocast(device) if precision == "bf16" else nullcontext():
         logits = logits_with_refit(model, refitted_head, inputs, present, partial(_keep_features, features))
     labels = {name: moved.labels[task_key_of(name)] for name in logits}
     return MeasuredBatch(

@@ -20,7 +20,7 @@ from gblend.data.randomness import preserve_random_state, seed_generators, seed_
 from gblend.data.run_data import RunData
 from gblend.data.sampler import ClipWeights
 from gblend.networks import distributed
-from gblend.networks.model import BlendModel, eager, eval_mode
+from gblend.networks.model import BlendModel, eval_mode
 from gblend.training.step import set_modes
 
 
@@ -64,7 +64,7 @@ def estimate_statistics(
     batches = [positions[batch].tolist() for batch in drawn[:max_batches]]
     clips = data.train.select_modalities(model.modalities)
     device = next(model.parameters()).device
-    with eager(model), eval_mode(model), _averaging(norms), preserve_random_state():
+    with eval_mode(model), _averaging(norms), preserve_random_state():
         seed_generators(seed_of((seed, distributed.rank())))  # A custom module may draw numbers in eval mode too.
         for batch in training_loader(clips, batches, (seed,)):
             for piece in batch.to(device).split(config.micro_batches):

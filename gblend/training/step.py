@@ -249,10 +249,6 @@ def _forward(
     # With masks, synchronized workers agree on which encoders run, so either all of them pass masks or none.
     needs_masks = (config.batch_norm == "sync" and config.missing == "zero") or not piece.is_complete
     arguments = (piece.arrays, present if needs_masks else None, fused, before_fusion)
-    if model.compiled:
-        for name in model.modalities:
-            # Batch sizes differ by one clip. Without this mark, PyTorch would compile the model again for the second.
-            torch._dynamo.maybe_mark_dynamic(piece.arrays[name], 0)
     if config.precision == "fp32":
         return active.network(*arguments)
     with bf16_autocast(active.randomness.device):

@@ -147,7 +147,7 @@ def worker_environment(worker: int, compute: ComputeConfig) -> dict[str, str]:
 
 
 def _start_own_resource_tracker() -> None:
-    """Have the semaphores of this worker's loaders removed as soon as it ends, which it does by a kill.
+    """Have the semaphores of this worker's loaders and compiler removed as soon as it ends, which it does by a kill.
 
     The driver's tracker would keep them until the job ends, and then warn of a leak. `multiprocessing` has no public
     way to leave it. The new tracker's warning must not become the last line of the worker's log either.
@@ -176,7 +176,7 @@ def _serve(
     signal.signal(signal.SIGINT, signal.SIG_IGN)  # Ctrl-C reaches all processes of a terminal. The driver handles it.
     defer_sigterm()
     end_with_parent(leave_memory)
-    if compute.loader_processes:
+    if compute.loader_processes or compute.compile != "none":
         _start_own_resource_tracker()
     with open(log, "a") as output:
         os.dup2(output.fileno(), 1)

@@ -102,6 +102,14 @@ def test_options_of_the_step_hardly_change_what_is_learned(on_the_gpu, cuda, tmp
     torch.testing.assert_close(losses_of(tmp_path / "run"), losses_of(on_the_gpu), rtol=0.25, atol=0.1)
 
 
+def test_mmpareto_repeats_a_compiled_backward_pass_in_the_thread_of_the_gpu(cuda, tmp_path):
+    for name in ("inductor", "none"):
+        compute, config = ComputeConfig(compile=name), tiny_config(optim=OptimConfig(learning_rate=0.01))
+        runner = Runner(data=tiny_data(), config=config, data_path="memory", device=cuda, compute=compute)
+        runner.run(RunSpec(method="mmpareto", seed=0), str(tmp_path / name))
+    torch.testing.assert_close(losses_of(tmp_path / "inductor"), losses_of(tmp_path / "none"), rtol=0.25, atol=0.1)
+
+
 @pytest.mark.parametrize("moment", ["epochs: step", "weights: step"])
 def test_a_stopped_run_resumes(on_the_gpu, cuda, tmp_path, moment):
     often = ComputeConfig(checkpoint_every=1)

@@ -14,12 +14,13 @@ import transformers
 import gblend as gb
 from gblend.api.settings.resolve import resolve_config
 from gblend.config.settings import to_flags
+from gblend.data.empty_inputs import MEASURED_CLIPS
 from gblend.inference.export.onnx_export import MASK_PREFIX, OUTPUT_PREFIX
 from gblend.jobs.cli import main
 from gblend.networks.backbones.backbone import ImageFormat
 from gblend.networks.backbones.from_transformers import config_to_json
 from gblend.networks.make_model import make_model
-from gblend.runs.memory_count import MEASURED_CLIPS, count_memory
+from gblend.runs.memory_count import count_memory
 from tests.gblend.test_preprocess_recipe import PRETRAINED
 from tests.support.default_encoders import write_class_folders, write_encoders
 from tests.support.gpu_memory import A10G

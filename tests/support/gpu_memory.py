@@ -7,9 +7,10 @@ import torch
 from gblend.api.settings.resolve import resolve_compute
 from gblend.config.compute_config import GPU_SETTINGS
 from gblend.config.settings import settings_to_repeat
+from gblend.data.empty_inputs import MEASURED_CLIPS
 from gblend.networks.make_model import make_model
 from gblend.recipes import paper_r3d50
-from gblend.runs.memory_count import MEASURED_CLIPS, count_memory
+from gblend.runs.memory_count import count_memory
 from gblend.workers.gpu_choice import Gpu, choose_settings
 
 T4 = Gpu(memory_bytes=15 * 2**30, has_bf16=False)

@@ -12,6 +12,7 @@ from gblend.config import ComputeConfig, TrainConfig
 from gblend.config.compute_config import GPU_RESOURCES, GPU_SETTINGS
 from gblend.config.settings import Settings, to_flags
 from gblend.data.batches import batch_sizes
+from gblend.data.empty_inputs import empty_inputs
 from gblend.data.run_data import load_run_data
 from gblend.errors import InputError
 from gblend.methods import find_method
@@ -19,7 +20,7 @@ from gblend.methods.own_settings import split_settings
 from gblend.networks.batch_norm import can_sync_batch_norm
 from gblend.networks.gpu_support import require_gpu_here, usable_gpus
 from gblend.process.machine_limits import can_add_nodes, is_on_cluster
-from gblend.runs.memory_count import count_memory, empty_inputs
+from gblend.runs.memory_count import count_memory
 from gblend.runs.source_run import start_model
 from gblend.schemas.checks import require_one_of
 from gblend.workers.gpu_choice import choose_resources, choose_settings

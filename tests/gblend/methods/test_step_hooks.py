@@ -3,7 +3,6 @@
 import copy
 import math
 from dataclasses import replace
-from functools import partialmethod
 
 import pytest
 import torch
@@ -16,12 +15,14 @@ from gblend.methods.former_ogm_ge import FormerOgmGe, label_scores, modulation_f
 from gblend.methods.mmpareto import MMPareto, pareto_gradient
 from gblend.methods.ogm_ge import OgmGe
 from gblend.methods.umt import Teachers, feature_distance
+from gblend.networks.compiling import compiler_settings
 from gblend.networks.make_model import make_model
 from gblend.schemas.heads import FUSED
 from gblend.training.loop import EpochRange, make_optimizer, train_networks
 from gblend.training.step_hooks import StepHook
 from gblend.training.train_state import Learner, TrainState
 from tests.support.tiny import CLASSES, MODALITIES, tiny_config, tiny_data
+from tests.support.traced_graphs import traced_graphs
 
 PLAIN_SGD = OptimConfig(learning_rate=0.1, momentum=0.0, weight_decay=0.0, schedule="constant")
 CONFIG = tiny_config(batch_size=24, optim=PLAIN_SGD, model=replace(tiny_config().model, fused_dropout=0.0))
@@ -45,7 +46,7 @@ def one_step(model, *hooks: StepHook, config=CONFIG, compiled=False) -> dict[str
     """Return the gradient of every parameter in the only step of an epoch."""
     model = copy.deepcopy(model)
     if compiled:
-        model.compile_parts()
+        model.set_compiled(True)
     before = {name: values.detach().clone() for name, values in model.named_parameters()}
     weights = dict.fromkeys(model.head_names, 1.0)
     learner = Learner(model=model, weights=weights, optimizer=make_optimizer(model, config), hooks=hooks)
@@ -236,14 +237,15 @@ class TwoLayers(nn.Module):
 
 
 @pytest.mark.slow
-def test_mmpareto_trains_a_compiled_model_also_after_another_method_has_compiled_it(monkeypatch):
-    # AOTAutograd decides which buffers are donated. Generating code would only take time.
-    monkeypatch.setattr(nn.Module, "compile", partialmethod(nn.Module.compile, backend="aot_eager"))
+def test_mmpareto_trains_a_compiled_model_also_after_another_method_has_compiled_it():
     encoders = EncodersConfig(**dict.fromkeys(MODALITIES[:2], f"{__name__}:TwoLayers"))
     model = make_model(MODALITIES[:2], len(CLASSES), replace(CONFIG.model, encoders=encoders), seed=0)
     expected = one_step(model, MMPareto(gain=1.5))
-    one_step(model, compiled=True)
-    torch.testing.assert_close(one_step(model, MMPareto(gain=1.5), compiled=True), expected)
+    # AOTAutograd decides which buffers are donated. Generating code would only take time.
+    with traced_graphs("aot_eager") as graphs, compiler_settings(cores=1):
+        one_step(model, compiled=True)
+        torch.testing.assert_close(one_step(model, MMPareto(gain=1.5), compiled=True), expected)
+    assert len(graphs) == 2
 
 
 def test_mmpareto_rescales_each_tensor_and_only_upwards():

@@ -7,9 +7,10 @@ import torch
 
 import gblend as gb
 from gblend.config.settings import to_flags
+from gblend.data.empty_inputs import empty_inputs
 from gblend.jobs.cli import main
 from gblend.runs.checked_network import PROCESS_BYTES, estimate_memory_bytes
-from gblend.runs.memory_count import count_memory, empty_inputs
+from gblend.runs.memory_count import count_memory
 from gblend.runs.source_run import start_model
 from tests.support.direction_videos import DIRECTIONS, SETTINGS, direction_dataset, write_image_model
 from tests.support.fitted_runs import begin_as_earlier_release

@@ -9,7 +9,7 @@ import pytest
 import torch
 from torch import nn
 
-from gblend.config import ComputeConfig, EncodersConfig, ModelConfig, OptimConfig, TrainConfig
+from gblend.config import ComputeConfig, ModelConfig, OptimConfig, TrainConfig
 from gblend.networks.make_model import make_model
 from gblend.networks.model import BlendModel
 from gblend.networks.prepare import prepare_for_training
@@ -87,40 +87,6 @@ def test_synchronised_batch_norm_keeps_parameters_and_results():
     assert all(torch.equal(values, other[name]) for name, values in one.items())
     steps = [one_step(network, tiny_config()) for network in (local, shared)]
     assert all(torch.equal(change, steps[1][name]) for name, change in steps[0].items())
-
-
-class Small(nn.Module):
-    """Encoder that compiles in a few seconds."""
-
-    output_dim = 3
-
-    def __init__(self, channels: int) -> None:
-        super().__init__()
-        self.layer = nn.Linear(channels, 3)
-
-    def forward(self, x):
-        return torch.tanh(self.layer(x.mean(dim=(2, 3))))
-
-
-def audio_alone(**compute) -> tuple[list[float], list[str]]:
-    """Train the log-mel branch for one epoch, with batches of 9 and 8 clips. Return its losses and the compiled
-    parts.
-    """
-    model_config = replace(tiny_config().model, encoders=EncodersConfig(logmel="tests.gblend.training.test_step:Small"))
-    config, data = tiny_config(batch_size=9, optim=PLAIN_SGD, model=model_config), tiny_data(train=25)
-    branch = network_of(config, **compute).branch("logmel")
-    train(branch, data, config, weights={"logmel": 1.0}, position=EpochRange(start_epoch=0, epochs=1), seed=0)
-    losses = measure(branch, data.heldout, spec=data.spec)["logmel"].loss_nats
-    return losses.tolist(), [name for name, part in branch.named_modules() if part._compiled_call_impl is not None]
-
-
-@pytest.mark.release
-def test_a_compiled_network_learns_the_same():
-    torch._dynamo.utils.counters.clear()
-    losses, parts = audio_alone(compile="inductor")
-    assert parts == ["encoders.logmel"]
-    assert torch._dynamo.utils.counters["stats"]["unique_graphs"] == 1  # of both sizes; measuring needs none
-    assert losses == pytest.approx(audio_alone()[0], rel=1e-3)
 
 
 def test_the_memory_format_does_not_change_results():
