@@ -25,7 +25,7 @@ from .data.batches import Batch
 from .data.decoded_clip import Clip
 from .data.run_data import RunData, load_run_data
 from .data.torch_dataset import ClipDataset
-from .dry_run.estimate import MethodEstimate, TrainingEstimate
+from .dry_run.estimate import CompiledEstimate, MethodEstimate, TrainingEstimate
 from .embedding.extractor import Extractor
 from .errors import ClusterError, GblendError, InputError, JobError, StoreError
 from .inference.export.clip_classifier import ClipClassifier, load_network
@@ -63,6 +63,7 @@ __all__ = [
     "ClipOutputs",
     "ClusterError",
     "Comparison",
+    "CompiledEstimate",
     "ComputeConfig",
     "Dataset",
     "Draw",

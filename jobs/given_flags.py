@@ -82,9 +82,11 @@ def with_given_values(arguments: dict[str, Any], flags: Flags) -> dict[str, Any]
     keep, compute = tuple(name for name in GPU_RESOURCES if name in given), arguments.get("compute")
     if {"gpus", "keep"} <= arguments.keys():
         return arguments | {"keep": keep}
-    return (
-        arguments | {"compute": replace(compute, keep=keep)} if compute and getattr(compute, "gpus", 0) else arguments
-    )
+    if not getattr(compute, "gpus", 0):
+        keep = ()
+    if "compile" in given:
+        keep = (*keep, "compile")
+    return arguments | {"compute": replace(compute, keep=keep)} if compute and keep else arguments
 
 
 def with_dataset_of_recipe(job: Any, flags: Flags) -> Any:

@@ -30,7 +30,8 @@ class ComputeConfig:
     """Use only the nodes of a cluster with this type of GPU, by Ray's name for it, such as ``A100`` or ``L4``.
     ``gpus`` then chooses for these nodes."""
     keep: tuple[LiteralString, ...] = ()  # tyro makes no flag of this type.
-    """Settings that ``gpus`` must not choose although they have their default values, such as ``("precision",)``."""
+    """Settings that ``gpus`` must not choose although they have their default values, such as ``("precision",)``.
+    With ``"compile"``, a dry run does not try compiling."""
     workers: int | None = None
     """Number of training processes of each run, which share every batch.
     None: the number that a run in the same directory was started with, otherwise one. Small models train fastest with
@@ -67,7 +68,8 @@ class ComputeConfig:
     A run is also saved after every epoch. With 0, it is saved only then.
     None: every 200 steps, but saves of over a second become rarer, so that they take about a twentieth of the time."""
     compile: Literal["none", "inductor"] = "none"
-    """``inductor`` compiles the encoders with `torch.compile` for training. The first step then takes minutes."""
+    """``inductor`` compiles the encoders with `torch.compile` before training, which takes minutes.
+    The dry run of a long job on GPUs measures what that saves, unless this flag is given."""
     memory_format: Literal["channels-last", "contiguous"] = "channels-last"
     """Memory layout of the built-in encoders. Results differ only by rounding."""
     cudnn: Literal["heuristics", "benchmark"] = "heuristics"
@@ -105,7 +107,7 @@ class ComputeConfig:
             require((getattr(self, name) or 0) >= 0, name, "at least 0", getattr(self, name))
         require_choices(self, "")
         for name in self.keep:
-            require_one_of("keep", name, GPU_RESOURCES + GPU_SETTINGS)
+            require_one_of("keep", name, (*GPU_RESOURCES, *GPU_SETTINGS, "compile"))
         if self.ingest == "ray" and self.loader_processes > 0:
             raise InputError(
                 f"loader_processes ({self.loader_processes}) need ingest torch; with ingest ray, free CPUs of the "

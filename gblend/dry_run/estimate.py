@@ -7,6 +7,9 @@ from gblend.process.durations import bytes_text, duration_text
 from gblend.results.text_format import aligned_within
 from gblend.storage.documents import to_json
 
+MIN_SAVED_FRACTION = 0.1
+"""A smaller gain is within the noise of a dry run, and not worth a compiler on every node."""
+
 
 @dataclass(frozen=True, kw_only=True, slots=True)
 class MethodEstimate:
@@ -51,6 +54,36 @@ class MethodEstimate:
 
 
 @dataclass(frozen=True, kw_only=True, slots=True)
+class CompiledEstimate:
+    """The same job with ``compile="inductor"``, from a second rehearsal of its longest method."""
+
+    method: str
+    windows_per_s: float | None
+    gpu_memory_bytes: int | None
+    """As in the `MethodEstimate` of that method."""
+    compile_s: float
+    """Time to compile, in each process."""
+    seconds: float
+    """Time of the whole job, with ``compile_s``."""
+    is_advised: bool
+    """Whether that saves a tenth or more."""
+
+    def lines(self, eager: MethodEstimate, *, eager_s: float) -> list[str]:
+        """Return the comparison with the eager rehearsal, and the advice."""
+        measured = [f"{self.windows_per_s:.1f} windows/s in place of {eager.windows_per_s:.1f}"]
+        if self.gpu_memory_bytes is not None and eager.gpu_memory_bytes is not None:
+            memory = (
+                f"{self.gpu_memory_bytes / 1e9:.1f} GB of GPU memory in place of {eager.gpu_memory_bytes / 1e9:.1f}"
+            )
+            measured.append(memory)
+        advice = "That saves less than a tenth, so leave the flag out."
+        if self.is_advised:
+            advice = f"That saves {_percent(1 - self.seconds / eager_s)}: add --compile inductor."
+        projected = f"{duration_text(self.seconds)}, with {duration_text(self.compile_s)} to compile"
+        return [f"Compiled, {self.method} has {', and '.join(measured)}.", f"The job would take {projected}. {advice}"]
+
+
+@dataclass(frozen=True, kw_only=True, slots=True)
 class TrainingEstimate:
     """The projected cost of `fit` or `compare`, from ``dry_run=True``. Printed, it is a table."""
 
@@ -70,6 +103,8 @@ class TrainingEstimate:
     """Peak of the storage for the trained models, and for the checkpoints of the runs under way."""
     notes: tuple[str, ...] = ()
     """What was measured, and which flags lift a limit."""
+    compiled: CompiledEstimate | None = None
+    """What compiling would save. None if it was not tried, or has failed; then a note has the cause."""
 
     @property
     def gpu_hours(self) -> float:
@@ -93,7 +128,11 @@ class TrainingEstimate:
         storage = bytes_text(self.checkpoint_bytes)
         total = f"In all, with start-up: {time} on {hardware}, and {storage} of checkpoints at their peak."
         finished = f" Finished runs: {self.finished_runs}." if self.finished_runs else ""
-        return "\n".join(["The dry run has passed. It projects:", table, total + finished, *self.notes])
+        lines = ["The dry run has passed. It projects:", table, total + finished, *self.notes]
+        if self.compiled is not None:
+            (eager,) = (row for row in self.methods if row.method == self.compiled.method)
+            lines += self.compiled.lines(eager, eager_s=self.seconds)
+        return "\n".join(lines)
 
 
 def _percent(fraction: float | None) -> str:

@@ -4,34 +4,38 @@ The runs write to a directory in ``out``, which the caller has claimed as for a 
 after a kill by the next job there.
 """
 
+import logging
 import time
-from collections.abc import Iterator, Sequence
+from collections import defaultdict
+from collections.abc import Iterable, Iterator, Sequence
 from dataclasses import dataclass, field, replace
 
 from gblend.config import ComputeConfig
-from gblend.dry_run.estimate import MethodEstimate, TrainingEstimate
+from gblend.dry_run.compiled import require_eager_losses, with_compiled_steps
+from gblend.dry_run.estimate import MIN_SAVED_FRACTION, CompiledEstimate, MethodEstimate, TrainingEstimate
 from gblend.dry_run.projection import job_s
-from gblend.dry_run.task import DryRunTask, ProjectedRun
-from gblend.errors import JobError
+from gblend.dry_run.task import DATA_LIMIT, DryRunTask, ProjectedRun
+from gblend.errors import GblendError, JobError
 from gblend.methods import find_method
 from gblend.methods.own_settings import with_own_settings
-from gblend.process.durations import Report, bytes_text
+from gblend.process.durations import Report, bytes_text, duration_text
 from gblend.process.progress import progress
 from gblend.process.system import require_unix
+from gblend.process.termination import is_stop_requested
 from gblend.runs.plan import Plan, PlannedRun
 from gblend.schemas.run import HISTORY_FILE
 from gblend.storage.documents import read_lines
 from gblend.storage.files import delete
+from gblend.workers.compile_hint import LONG_JOB_S, may_gain_by_compiling
 from gblend.workers.restarts import TaskError
 from gblend.workers.run_queue import RunQueue, at_work
 from gblend.workers.session import connect
 from gblend.workers.train_runs import can_train_here, cluster_workers, local_workers, log_notes, this_process
-from gblend.workers.worker import Worker
+from gblend.workers.worker import Worker, error_text
+
+logger = logging.getLogger(__name__)
 
 SCRATCH_DIRECTORY = ".gblend-dry-run"
-
-DATA_LIMIT = 0.2
-"""From this fraction of waiting on, data is the limit."""
 
 ALL_REDUCE_LIMIT = 0.5
 """Beyond this fraction, an all-reduce outlasts the rest of a step."""
@@ -56,15 +60,18 @@ def dry_run_plans(plans: Sequence[Plan], compute: ComputeConfig, *, out: str, st
     require_unix("training with gblend's workers")
     log_notes(pending)
     scratch = f"{out}/{SCRATCH_DIRECTORY}"
-    job = _DryRun(tasks=_tasks(plans, scratch))
+    job = _DryRun(tasks=_tasks(plans, scratch), plans=pending, compute=compute, scratch=scratch)
     try:
-        job.train(pending, compute, scratch)
-        elapsed_s = time.monotonic() - started_s
+        job.train()
+        job.elapsed_s = time.monotonic() - started_s
+        estimate = replace(_add_up(job), finished_runs=finished)
+        if estimate.seconds > LONG_JOB_S and may_gain_by_compiling(pending, compute):
+            return _try_compiling(job, estimate)
+        return estimate
     except RuntimeError as error:
         raise JobError(f"the dry run failed: {error}") from error
     finally:
         delete_dry_run(out)
-    return replace(_add_up(job, pending, compute, elapsed_s=elapsed_s), finished_runs=finished)
 
 
 def delete_dry_run(out: str) -> None:
@@ -97,10 +104,16 @@ class _DryRun:
     """The tasks, and their results by method."""
 
     tasks: list[DryRunTask]
+    plans: Sequence[Plan]
+    compute: ComputeConfig
+    scratch: str
     results: dict[str, ProjectedRun] = field(default_factory=dict)
     parallel_runs: int = 1
+    elapsed_s: float = 0.0
+    """From the start of the job to the end of the tasks."""
 
-    def train(self, plans: Sequence[Plan], compute: ComputeConfig, scratch: str) -> None:
+    def train(self) -> None:
+        plans, compute = self.plans, self.compute
         if compute.in_process:
             with this_process(plans, compute) as process:
                 self.results = {task.title: task.work(process) for task in self.tasks}
@@ -109,7 +122,7 @@ class _DryRun:
             if can_train_here(plans, compute):
                 self._train_on(local_workers(plans, compute), bar.report)
             else:
-                with connect(), cluster_workers(plans, compute, storage=scratch) as (workers, _):
+                with connect(), cluster_workers(plans, compute, storage=self.scratch) as (workers, _):
                     self._train_on(workers, bar.report)
 
     def _train_on(self, workers: Sequence[Worker], report: Report) -> None:
@@ -137,7 +150,49 @@ class _DryRun:
             raise RuntimeError(failures[0]) from queue.first_error
 
 
-def _add_up(job: _DryRun, plans: Sequence[Plan], compute: ComputeConfig, *, elapsed_s: float) -> TrainingEstimate:
+def _try_compiling(job: _DryRun, estimate: TrainingEstimate) -> TrainingEstimate:
+    """Rehearse the longest method again, on new workers that compile. No failure of theirs fails the dry run."""
+    rows = [row for row in estimate.methods if row.windows_per_s is not None]
+    if not rows:
+        return estimate
+    method = max(rows, key=lambda row: row.seconds).method
+    task = next(task for task in job.tasks if task.title == method)
+    eager = job.results[method]
+    length = duration_text(estimate.seconds)
+    logger.info(f"the job projects {length}, so {method} is also tried compiled; --compile none skips that")
+    compute = replace(job.compute, compile="inductor", restarts=0)
+    second = replace(job, tasks=[replace(task, repeated=eager)], compute=compute, results={})
+    try:
+        second.train()
+        compiled = second.results[method]
+        require_eager_losses(eager, compiled, precision=task.plan.config.precision)
+    except (RuntimeError, GblendError) as error:
+        if is_stop_requested():
+            raise
+        note = f"Compiling has failed, so train without it: {error_text(error)}"
+        return replace(estimate, notes=(*estimate.notes, note))
+    seconds = _add_up(replace(job, results=with_compiled_steps(job.results, method, compiled))).seconds
+    figures = CompiledEstimate(
+        method=method,
+        windows_per_s=compiled.estimate.windows_per_s,
+        gpu_memory_bytes=compiled.estimate.gpu_memory_bytes,
+        compile_s=compiled.compile_s,
+        seconds=seconds,
+        is_advised=seconds <= (1 - MIN_SAVED_FRACTION) * estimate.seconds,
+    )
+    return replace(estimate, compiled=figures)
+
+
+def _compile_s(results: Iterable[ProjectedRun]) -> float:
+    """Return how long the slowest process has compiled. Processes do that at the same time, and each only once."""
+    by_process = defaultdict[tuple[str, int], float](float)
+    for result in results:
+        by_process[result.process] += result.compile_s
+    return max(by_process.values())
+
+
+def _add_up(job: _DryRun) -> TrainingEstimate:
+    plans, compute = job.plans, job.compute
     runs = {run.directory: (plan, run) for plan in plans for run in plan.unfinished}
     seconds: dict[str, float] = {}
     saving_s: dict[str, float] = {}
@@ -155,7 +210,7 @@ def _add_up(job: _DryRun, plans: Sequence[Plan], compute: ComputeConfig, *, elap
         rows[name] = replace(row, runs=row.runs + 1, seconds=row.seconds + seconds[directory])
     needs = {run.directory: run.needed.values() for run in (*(run for _, run in runs.values()), *job.tasks)}
     tried = {task.directory: job.results[task.title].short_run_s for task in job.tasks}
-    start_up_s = max(0.0, elapsed_s - job_s(tried, needs, workers=job.parallel_runs))
+    start_up_s = max(0.0, job.elapsed_s - job_s(tried, needs, workers=job.parallel_runs))
     results = [job.results[method] for method in rows]
     model_bytes = sum(job.results[run.spec.method].model_bytes for _, run in runs.values())
     workers = job.parallel_runs * max(plan.workers for plan in plans)
@@ -164,7 +219,7 @@ def _add_up(job: _DryRun, plans: Sequence[Plan], compute: ComputeConfig, *, elap
             replace(row, saving_fraction=saving_s[name] / row.seconds if saving_s[name] else None)
             for name, row in rows.items()
         ),
-        seconds=start_up_s + job_s(seconds, needs, workers=job.parallel_runs),
+        seconds=start_up_s + _compile_s(job.results.values()) + job_s(seconds, needs, workers=job.parallel_runs),
         is_upper_bound=any(with_own_settings(run.spec.method, plan.config).patience for plan, run in runs.values()),
         workers=workers,
         gpus=workers * compute.gpus_per_worker,
@@ -200,5 +255,7 @@ def _notes(results: Sequence[ProjectedRun], plan: Plan, compute: ComputeConfig) 
         row.method for row in rows if (row.gpu_free_bytes or 0) < MIN_FREE_FRACTION * (row.gpu_capacity_bytes or 0)
     ]:
         yield f"GPU memory is nearly full with {', '.join(full)}: raise --micro-batches."
+    if compute.compile == "inductor":
+        yield f"The total includes {duration_text(_compile_s(results))} to compile, and the table does not."
     if plan.config.blend.probes == "spread":
         yield "The probes were tried on the run's own workers. The time assumes further workers for all of them."

@@ -15,6 +15,7 @@ from gblend.methods.linear import CHOICE_CLIPS
 from gblend.process.phases import PhasePath
 from gblend.runs.model_selection import ModelSelection
 from gblend.schemas.steps import StepStage
+from gblend.training.compile_ahead import COMPILING
 
 PHASES: dict[StepStage, str] = {"epochs": "training", "probes": "probes", "refit": "refit"}
 
@@ -42,6 +43,17 @@ class Projection:
         fitting_s *= _fitted_clips(self.data) / _fitted_clips(self.sample)
         scoring_s = self._sum("scoring") * _scored_clips(self.data) / _scored_clips(self.sample)
         return fixed_s + fitting_s + self._training_s() + self._probes_s() + self._refit_s() + scoring_s
+
+    def steps_s(self) -> float:
+        """Return the part of `run_s` that the steps of the run and of its probes take, which compiling may shorten."""
+        if self.method.is_ensemble:
+            return 0.0
+        probes_s = self.method.probe_epochs(self.config) * self._steps_s("probes") * self._waited_share()
+        return self.config.epochs * self._steps_s("epochs") + probes_s
+
+    def compile_s(self) -> float:
+        """Return the time to compile, which is in neither `run_s` nor `warm_up_s`."""
+        return self._sum(COMPILING)
 
     def saves(self) -> list[Save]:
         """Return the checkpoints of the real run, in order."""
@@ -72,7 +84,7 @@ class Projection:
             counter.save(stage)
 
     def warm_up_s(self) -> float:
-        """Return how much longer the setup and the steps took than in the end, as for imports and compilation."""
+        """Return how much longer the setup and the steps took than in the end, as for imports and caches."""
         steady_s = sum(
             clips * self._clip_s(stage) / len(self.timer.steady[stage]) for stage, clips in self.timer.clips.items()
         )
@@ -108,12 +120,18 @@ class Projection:
         epoch_s = self._epoch_s("probes", tried_epochs=len(measurements) // groups)
         epochs = self.method.probe_epochs(self.config)
         probes_s = epochs * epoch_s + (epochs if blend.probe_end == "best-v" else len(lengths)) * measurement_s
-        if blend.probes == "spread":  # The run waits for the slowest probe, and with staleness only once.
-            probes_s *= max(1 / each.clips_per_s for each in self.timer.steady["probes"].values()) / self._clip_s(
-                "probes"
-            )
-            probes_s *= blend.probe_length(lengths[0]) / max(1, epochs) if blend.staleness else 1.0
-        return probes_s
+        return probes_s * self._waited_share()
+
+    def _waited_share(self) -> float:
+        """Return the share of the probes' time that the run waits for: if they are spread, that of the slowest one."""
+        blend = self.config.blend
+        if blend.probes != "spread" or "probes" not in self.timer.steady:
+            return 1.0
+        share = max(1 / each.clips_per_s for each in self.timer.steady["probes"].values()) / self._clip_s("probes")
+        if blend.staleness:  # Then it waits only once.
+            first = self.method.super_epochs(self.config)[0]
+            share *= blend.probe_length(first) / max(1, self.method.probe_epochs(self.config))
+        return share
 
     def _probe_measurement_s(self) -> float:
         """Return the time to measure all probes once."""

@@ -40,7 +40,7 @@ def count_steps(loaders: int) -> int:
 def count_clips(steps: int, *, of_clips: int, batch_size: int) -> int:
     """Return the clips of that many steps. As in the real epoch, some batches are larger or smaller than the others.
 
-    That decides the peak of memory, and whether a model is compiled again.
+    That decides the peak of memory.
 
     >>> [count_clips(10, of_clips=clips, batch_size=16) for clips in (1600, 1601, 1599)]
     [160, 161, 159]
@@ -128,8 +128,9 @@ def _load_from_whole(
     assert whole.feed is not None, "workers open their clips with a loader"
     rng = np.random.default_rng()  # Unseeded, because the page cache may have the clips of an earlier dry run.
     requests = []
-    for places, entropy in indices:
-        is_new = reading == "disk" and entropy is not None
+    for at, (places, entropy) in enumerate(indices):
+        # The first step is not timed, and a compiled rehearsal must repeat its clips.
+        is_new = reading == "disk" and entropy is not None and at > 0
         chosen = rng.integers(len(whole), size=len(places)) if is_new else positions[list(places)]
         requests.append((chosen.tolist(), entropy))
     for at, batch in enumerate(whole.feed(modalities, requests)):

@@ -3,10 +3,13 @@
 import gc
 from dataclasses import dataclass, field
 
+from torch import nn
+
 from gblend.config import TrainConfig
 from gblend.data.batches import passes_per_epoch, steps_per_epoch
 from gblend.dry_run.saves import Save, SaveKind
 from gblend.errors import JobError
+from gblend.networks.model import BlendModel
 from gblend.process.phases import phase
 from gblend.runs.checkpoints import CheckpointManager
 from gblend.runs.epoch_check import require_finite
@@ -18,6 +21,7 @@ from gblend.runs.step_monitor import StepMonitor
 from gblend.runs.tracking.loggers import RunLog
 from gblend.runs.trainer import Trainer
 from gblend.schemas.steps import StepRecord, StepStage
+from gblend.training.step_summary import summarize_steps
 from gblend.training.step_trace import seconds_between
 from gblend.training.train_state import TrainState
 
@@ -54,7 +58,7 @@ def shorten(config: TrainConfig, *, clips: int, sampled_clips: int) -> TrainConf
 
 @dataclass(kw_only=True)
 class StepTimer(StepMonitor):
-    """Records the first steps of an epoch apart from the others, because they wait for the loaders and the compiler."""
+    """Records the first steps of an epoch apart from the others, because they wait for the loaders."""
 
     loaders: int
     """Number of these steps. Their batches are read at the same time, so only the first may have to wait."""
@@ -70,12 +74,20 @@ class StepTimer(StepMonitor):
     """The time and the gradients of a step of the run's own model, in its last epoch."""
     has_ended_probe: bool = False
     """Whether the latest step was the last of a probe."""
+    first_losses_nats: dict[str, float] | None = None
+    """The losses of the run's first step, by head."""
+    convolutions: int = 0
+    """The most that an encoder of that step has."""
     _first_wait_s: float = 0.0
 
     def count_step(self, state: TrainState, stage: StepStage) -> None:
         """Count a step, and raise `JobError` for a loss that is not finite."""
         super().count_step(state, stage)
         step = self._traces[-1]
+        if self.first_losses_nats is None:
+            first = summarize_steps([step], state.learners, step=1, stage=stage, micro_batches=self.micro_batches)
+            self.first_losses_nats = dict(first.loss)
+            self.convolutions = max(_count_convolutions(learner.model) for learner in state.learners)
         self.has_ended_probe = stage == "probes" and step.epoch.is_integer()
         if state.step != self.loaders and not step.epoch.is_integer():
             return
@@ -98,6 +110,11 @@ class StepTimer(StepMonitor):
         else:
             usual_s = wait_s * self.loaders / (state.step - self.loaders)
             self.extra_wait_s.setdefault(stage, {})[branches] = max(0.0, self._first_wait_s - usual_s)
+
+
+def _count_convolutions(model: BlendModel) -> int:
+    encoders = map(model.whole_encoder, model.modalities)
+    return max(sum(isinstance(part, nn.Conv2d | nn.Conv3d) for part in encoder.modules()) for encoder in encoders)
 
 
 @dataclass(kw_only=True)

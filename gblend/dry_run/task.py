@@ -1,6 +1,8 @@
 """A worker's task in a dry run: train a short run, and project the real one."""
 
 import logging
+import os
+import socket
 import sys
 from collections.abc import Mapping
 from dataclasses import dataclass, replace
@@ -27,7 +29,11 @@ from gblend.process.phases import PhaseLog, PhasePath, phase
 from gblend.runs.epoch_check import check_epoch
 from gblend.schemas.run import CHECKPOINT_FILE
 from gblend.storage.files import Store, delete
+from gblend.training.compile_ahead import CompileError
 from gblend.workers.worker import TrainRun, WorkerProcess, error_text
+
+DATA_LIMIT = 0.2
+"""From this fraction of waiting on, data is the limit."""
 
 SOLVER_CLIPS = 4096
 """On fewer clips, the time of a regression hardly depends on their number, and could not be scaled."""
@@ -38,7 +44,9 @@ class RunCost:
     """The projection of one whole run."""
 
     seconds: float
+    steps_s: float
     saving_s: float
+    """Parts of ``seconds``."""
     peak_bytes: int
 
 
@@ -51,7 +59,13 @@ class ProjectedRun:
     costs: Mapping[str, RunCost]
     """By the directories of the real runs."""
     warm_up_s: float
+    compile_s: float
+    process: tuple[str, int]
+    """The host and the id of the process. It keeps its graphs for its later runs."""
     short_run_s: float
+    loaders: int
+    first_losses_nats: Mapping[str, float]
+    convolutions: int
     model_bytes: int
     reading: Reading
     remote_bytes: int
@@ -63,6 +77,8 @@ class DryRunTask(TrainRun):
 
     real_runs: Mapping[str, ClipCounts]
     """The clips of the runs to project, by their directories. Folds differ in them."""
+    repeated: ProjectedRun | None = None
+    """The eager result, if this is the compiled rehearsal. Its number of loaders decides the sample of clips."""
 
     @property
     def title(self) -> str:
@@ -83,6 +99,8 @@ class DryRunTask(TrainRun):
             ):
                 return self._project(process, phases)
         except Exception as error:
+            if self.repeated is not None and isinstance(error, CompileError):  # The user has not asked for it.
+                raise JobError(error.problem) from error
             failure = JobError(f"in {_phase_text(phases.path)}: {error_text(error)}")
             raise failure.with_traceback(error.__traceback__) from error
 
@@ -96,6 +114,8 @@ class DryRunTask(TrainRun):
         config = method.configure(with_own_settings(self.run.spec.method, real.config))
         reading = reading_of(real.data)
         loaders = distributed.broadcast_int(min(process.count_loaders(), MAX_LOADERS), device=real.device)
+        if self.repeated is not None:
+            loaders = self.repeated.loaders
         steps = count_steps(loaders)
         clips = count_clips(steps, of_clips=len(real.data.train), batch_size=config.batch_size)
         if isinstance(method, Linear):
@@ -109,6 +129,7 @@ class DryRunTask(TrainRun):
             delete(self.directory)  # After the loss of a worker, all phases must be timed again.
         if real.device.type == "cuda":
             torch.cuda.empty_cache()  # The cache of the method before would count as used.
+            torch.cuda.reset_peak_memory_stats(real.device)
         distributed.barrier()
         started_s = phases.clock()
         runner.run(self.run.spec, self.directory, self.needed)
@@ -128,7 +149,12 @@ class DryRunTask(TrainRun):
             estimate=self._estimate(timer, real.device),
             costs={run: _cost(replace(projection, data=clips), model_bytes) for run, clips in self.real_runs.items()},
             warm_up_s=projection.warm_up_s(),
+            compile_s=projection.compile_s(),
+            process=(socket.gethostname(), os.getpid()),
             short_run_s=projection.total_s,
+            loaders=loaders,
+            first_losses_nats=timer.first_losses_nats or {},
+            convolutions=timer.convolutions,
             model_bytes=model_bytes,
             reading=reading,
             remote_bytes=cast(StoredClipDataset, real.data.train).reader.files.total_bytes,
@@ -159,7 +185,12 @@ def _cost(projection: Projection, model_bytes: int) -> RunCost:
     saves = projection.saves()
     saving_s = sum((save.seconds for save in saves), 0.0)
     sizes_bytes = [*(save.size_bytes for save in saves), model_bytes]
-    return RunCost(seconds=projection.run_s() + saving_s, saving_s=saving_s, peak_bytes=peak_bytes(sizes_bytes))
+    return RunCost(
+        seconds=projection.run_s() + saving_s,
+        steps_s=projection.steps_s(),
+        saving_s=saving_s,
+        peak_bytes=peak_bytes(sizes_bytes),
+    )
 
 
 def _phase_text(path: PhasePath) -> str:

@@ -1,6 +1,7 @@
 """Workers that train and evaluate runs, on this machine or on a Ray cluster. The way of a run to a worker:
 
     train_runs.py              queues the unfinished runs of a comparison, and says how they end
+      compile_hint.py          tells a long job on GPUs of --compile
       placement.py             how many workers fit on the nodes that resources.py finds
       run_queue.py             gives each worker its next task
         worker.py              what workers can do, and what a task finds in their processes

@@ -13,6 +13,7 @@ import threading
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import contextmanager, nullcontext
 from dataclasses import dataclass, field, replace
+from functools import partial
 
 from gblend.config import ComputeConfig
 from gblend.config.code_checksum import require_reloaded, warn_of_unseen_changes
@@ -36,6 +37,7 @@ from gblend.schemas.run import RunResult
 from gblend.scoring.head_metrics import metric_text
 from gblend.storage.job_log import save_log
 from gblend.storage.shared_memory import memory_limit
+from gblend.workers.compile_hint import CompileHint, may_gain_by_compiling
 from gblend.workers.local_worker import LocalWorker
 from gblend.workers.placement import (
     Resources,
@@ -92,11 +94,17 @@ def train_plans(
     cost = sum(each.branch_epochs for each in plans)
     limit = "up to " if any(plan.config.patience for plan in plans) else ""
     logger.info(f"to train: {runs}, {limit}{cost:.4g} branch epochs ({BRANCH_EPOCH})")
+    hint = CompileHint(is_wanted=report is None and may_gain_by_compiling(plans, compute))
     if compute.in_process:
-        train_in_process(plans, compute, after_epoch)
+        train_in_process(plans, compute, after_epoch, report_share=hint.update if hint.is_wanted else None)
         return
     with progress("train", "branch epochs", total=cost, is_shown=report is None, skips_start=True) as bar:
-        report = report or bar.report
+
+        def report_with_hint(share: float, note: str) -> None:
+            bar.report(share, note)
+            hint.update(share)
+
+        report = report or report_with_hint
         try:
             if can_train_here(plans, compute):
                 train_here(plans, compute, report=report, deadline_s=deadline_s)
@@ -153,18 +161,29 @@ def log_notes(plans: Sequence[Plan]) -> None:
 
 
 def train_in_process(
-    plans: Sequence[Plan], compute: ComputeConfig, after_epoch: Callable[[Trainer], object] | None = None
+    plans: Sequence[Plan],
+    compute: ComputeConfig,
+    after_epoch: Callable[[Trainer], object] | None = None,
+    *,
+    report_share: Callable[[float], object] | None = None,
 ) -> None:
     """Train all unfinished runs in this thread, one after another.
 
     An exception propagates with its own type. The progress goes to the log, because a progress bar would draw over a
-    debugger's prompt.
+    debugger's prompt. ``report_share`` gets the finished share of all runs after each epoch.
     """
     runs = [(plan, run) for plan in plans for run in plan.unfinished]
+
+    def report_epoch(earlier: int, trainer: Trainer) -> None:
+        assert report_share is not None
+        report_share((earlier + trainer.train_state.epoch / max(1, trainer.config.epochs)) / len(runs))
+
     with this_process(plans, compute) as process:
         process.epoch_callbacks += filter(None, [after_epoch])
         for number, (plan, run) in enumerate(runs, 1):
-            result = process.runner(plan, reports_progress=False).run(run.spec, run.directory, run.needed)
+            report = partial(report_epoch, number - 1) if report_share else None
+            runner = process.runner(plan, after_epoch=report, reports_progress=False)
+            result = runner.run(run.spec, run.directory, run.needed)
             logger.info(f"[{number}/{len(runs)}] {_planned_result_text(plan, result)}")
 
 
