@@ -196,6 +196,7 @@ def test_features_are_read_again_and_their_column_stays(one_process, tmp_path):
     assert files_in(clips.data) == before
 
 
+@pytest.mark.slow
 @pytest.mark.report
 def test_a_run_and_its_report_need_no_other_modality(clips, tmp_path):
     lose_flow(clips)
@@ -253,6 +254,7 @@ def test_erasing_copies_no_damaged_byte(clips, name):
     assert file.exists()
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("memory_gib", [None, 0.0])
 def test_training_and_scoring_notice_zeros_in_features(one_process, tmp_path, memory_gib):
     clips, compute = Collection(tmp_path, has_videos=False), replace(HERE, memory_gib=memory_gib)

@@ -58,6 +58,7 @@ def test_a_fill_value_counts_in_most_channels_and_in_any_step():
     assert found(values, steps=5) == [7]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("shape", [(3,), (4, 3)])
 def test_inspect_and_the_score_name_the_clip(monkeypatch, tmp_path, shape):
     write_in_one_process(monkeypatch)
