@@ -191,7 +191,8 @@ class History:
             except gb.GblendError as error:
                 if not harm.follow_advice(error):
                     raise
-        if file.suffix == ".arrow" and file.exists() and file.read_bytes() == harmed:  # No job has read these bytes.
+        # No job has read these bytes, or it has done without the index.
+        if file.suffix in (".arrow", ".index") and file.exists() and file.read_bytes() == harmed:
             file.unlink()
         self.require_rows(before, harm.stored_rows(self.update().path))
 
