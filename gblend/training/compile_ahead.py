@@ -14,7 +14,7 @@ import torch
 from torch import Tensor
 
 from gblend.config import TrainConfig
-from gblend.data.batches import MIN_CLIPS
+from gblend.data.batches import MIN_CLIPS, batch_sizes
 from gblend.data.empty_inputs import empty_inputs
 from gblend.data.randomness import preserve_random_state
 from gblend.data.run_data import RunData
@@ -31,6 +31,9 @@ logger = logging.getLogger(__name__)
 
 COMPILING = "compiling"
 """Name of the phase."""
+
+LARGE_CPU_BATCH = 16
+"""From this number of clips on, PyTorch may choose other convolutions on a CPU, and so needs another graph."""
 
 
 class CompileError(JobError):
@@ -58,8 +61,11 @@ def compile_ahead(model: BlendModel, data: RunData, config: TrainConfig) -> None
     started_s = time.monotonic()
     with phase(COMPILING):
         failure, cause = "", None
+        copied = _copy_of(model)
         try:
-            _try_step(model, names, data, config, device)
+            if copied is not None:
+                for clips in _batches_to_try(len(data.train), config, device):
+                    _try_step(copied, names, empty_inputs(data, config, clips=clips), config, device)
         except Exception as error:
             failure, cause = _explain(error, device), error
             if not failure:
@@ -72,16 +78,39 @@ def compile_ahead(model: BlendModel, data: RunData, config: TrainConfig) -> None
             refusal = CompileError(f"{problem}; repeat the command with --compile none, with which the run resumes")
             refusal.problem = problem
             raise refusal from cause
-    _log(f"compiled in {duration_text(time.monotonic() - started_s)}")
+    if copied is None:
+        _log("the first step compiles them, because copy.deepcopy fails for the model")
+    else:
+        _log(f"compiled in {duration_text(time.monotonic() - started_s)}")
 
 
-def _try_step(model: BlendModel, names: list[str], data: RunData, config: TrainConfig, device: torch.device) -> None:
-    """Call the compiled parts of a copy, as in a step with a whole micro-batch."""
-    model = copy.deepcopy(model)
-    set_modes(model)
-    batch_size = min(config.batch_size, len(data.train))
-    clips = max(MIN_CLIPS, math.ceil(batch_size / distributed.world_size() / config.micro_batches))
-    inputs = empty_inputs(data, config, clips=clips)
+def _copy_of(model: BlendModel) -> BlendModel | None:
+    """Return a copy in the modes of training. A method without probes may have a model that cannot be copied."""
+    try:
+        copied = copy.deepcopy(model)
+    except torch.OutOfMemoryError:
+        raise
+    except (RuntimeError, TypeError):  # As for `torch.nn.utils.weight_norm`, or a lock.
+        return None
+    set_modes(copied)
+    return copied
+
+
+def _batches_to_try(train_clips: int, config: TrainConfig, device: torch.device) -> list[int]:
+    """Return the clips of the largest micro-batch, and of a smaller one if that needs other graphs."""
+    sizes = batch_sizes(train_clips, config.batch_size)
+    parts = distributed.world_size() * config.micro_batches
+    most = max(MIN_CLIPS, math.ceil(max(sizes) / parts))
+    fewest = MIN_CLIPS if config.missing == "zero" else min(sizes) // parts
+    if device.type == "cpu" and fewest < LARGE_CPU_BATCH <= most:
+        return [most, LARGE_CPU_BATCH - 1]
+    return [most]
+
+
+def _try_step(
+    model: BlendModel, names: list[str], inputs: dict[str, Tensor], config: TrainConfig, device: torch.device
+) -> None:
+    """Call the compiled parts of a model, as in a step."""
     with preserve_random_state():
         with bf16_autocast(device) if config.precision == "bf16" else nullcontext():
             features = {name: call_compiled(model.encoders[name], inputs[name].to(device)) for name in names}

@@ -16,6 +16,7 @@ from torch.optim.optimizer import register_optimizer_step_post_hook
 
 import gblend as gb
 from gblend.config import BlendConfig, ComputeConfig, EncodersConfig
+from gblend.data.empty_inputs import empty_inputs
 from gblend.jobs.cli import main
 from gblend.methods import RunSpec
 from gblend.networks.compiling import call_compiled, compiler_settings, missing_tool
@@ -25,6 +26,7 @@ from gblend.networks.resnet import ResidualBlock
 from gblend.networks.resnet2d import resnet2d
 from gblend.networks.resnet3d import resnet3d
 from gblend.runs.runner import Runner
+from gblend.training.compile_ahead import compile_ahead
 from gblend.training.mixed_precision import bf16_autocast
 from tests.support import compiled_workers
 from tests.support.interrupted_runs import assert_same_run
@@ -46,6 +48,12 @@ class Small(nn.Module):
 
     def forward(self, x):
         return torch.tanh(self.layer(x.flatten(2).mean(dim=2)))
+
+
+class WeightNormed(Small):
+    def __init__(self, channels: int) -> None:
+        super().__init__(channels)
+        self.layer = nn.utils.weight_norm(self.layer)
 
 
 def two_encoders():
@@ -71,6 +79,35 @@ def test_a_run_compiles_one_graph_for_each_trunk_before_its_first_step(tmp_path,
     assert symbolic == [(None, 3, 2, 8, 8), (None, 1, 8, 40)]
     assert_same_parameters(tmp_path / "compiled", tmp_path / "eager")  # This backend calls the same kernels.
     assert [line.split()[0] for line in lines if "compil" in line] == ["compiling", "compiled"]
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize(("clips", "absent"), [(31, []), (32, [0])])
+def test_batches_on_both_sides_of_16_clips_are_compiled_before_the_first_step(clips, absent):
+    config = tiny_config(batch_size=16, missing="zero" if absent else "drop")
+    data = replace(tiny_data(train=clips, absent={"logmel": absent}), modalities=("logmel",))
+    model = make_model(data.modalities, len(CLASSES), config.model, seed=0).train()
+    model.set_compiled(True)
+    with traced_graphs() as graphs, compiler_settings(cores=1):
+        compile_ahead(model, data, config)
+        ahead = len(graphs)
+        for size in (16, 15, 2):
+            model(empty_inputs(data, config, clips=size))
+        assert len(graphs) == ahead
+
+
+@pytest.mark.slow
+@pytest.mark.filterwarnings("ignore:.*weight_norm.*:FutureWarning")
+def test_a_model_that_cannot_be_copied_is_compiled_by_its_first_step(tmp_path):
+    encoders = {"model.encoders.rgb": f"{__name__}:WeightNormed", "model.encoders.logmel": f"{__name__}:Small"}
+    config = tiny_config(epochs=1).with_settings(encoders)
+    data = replace(tiny_data(), modalities=MODALITIES)
+    with traced_graphs() as graphs:
+        for name, compute in (("compiled", COMPILED), ("eager", ComputeConfig())):
+            runner = Runner(data=data, config=config, data_path="memory", compute=compute)
+            runner.run(RunSpec(method="equal", seed=0), str(tmp_path / name))
+    assert graphs
+    assert_same_parameters(tmp_path / "compiled", tmp_path / "eager")
 
 
 @pytest.mark.slow
