@@ -111,9 +111,11 @@ def _try_step(
     model: BlendModel, names: list[str], inputs: dict[str, Tensor], config: TrainConfig, device: torch.device
 ) -> None:
     """Call the compiled parts of a model, as in a step."""
+    # Empty waveforms share their memory. A graph for these strides would not serve a real batch.
+    inputs = {name: inputs[name].to(device, copy=True) for name in names}
     with preserve_random_state():
         with bf16_autocast(device) if config.precision == "bf16" else nullcontext():
-            features = {name: call_compiled(model.encoders[name], inputs[name].to(device)) for name in names}
+            features = {name: call_compiled(model.encoders[name], inputs[name]) for name in names}
             outputs: list[Tensor] = [*features.values()]
             for name, end in model.ends.items():
                 if name in features and is_compilable(end):

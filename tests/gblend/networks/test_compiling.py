@@ -97,6 +97,18 @@ def test_batches_on_both_sides_of_16_clips_are_compiled_before_the_first_step(cl
 
 
 @pytest.mark.slow
+def test_the_graph_for_empty_waveforms_serves_real_ones():
+    config = tiny_config().with_settings({"model.encoders.waveform": f"{__name__}:Small"})
+    data = replace(tiny_data(), modalities=("waveform",))
+    model = make_model(data.modalities, len(CLASSES), config.model, seed=0).train()
+    model.set_compiled(True)
+    with traced_graphs() as graphs, compiler_settings(cores=1):
+        compile_ahead(model, data, config)
+        model({"waveform": torch.randn(empty_inputs(data, config)["waveform"].shape)})
+        assert len(graphs) == 1
+
+
+@pytest.mark.slow
 @pytest.mark.filterwarnings("ignore:.*weight_norm.*:FutureWarning")
 def test_a_model_that_cannot_be_copied_is_compiled_by_its_first_step(tmp_path):
     encoders = {"model.encoders.rgb": f"{__name__}:WeightNormed", "model.encoders.logmel": f"{__name__}:Small"}
