@@ -80,7 +80,8 @@ def clips_of_fold(
         own = _own_annotations(run)
     except (InputError, StoreError, OSError) as error:
         return _without_dataset(run, data, table, info, split=split, why=str(error))
-    if other := _as_other_clips(own["clip_id"].to_pylist(), _labels_of(own), table, fold=fold):
+    has_folds = _has_same_folds(own, table, fold)
+    if other := _as_other_clips(own["clip_id"].to_pylist(), _labels_of(own), table, fold=fold, has_folds=has_folds):
         return other
     own_splits = own["split"].to_pylist()
     by_id = dict(zip(own["clip_id"].to_pylist(), own_splits, strict=True))
@@ -129,18 +130,21 @@ def _own_annotations(run: FinishedRun) -> pa.Table:
 def _without_dataset(
     run: FinishedRun, data: str, clips: pa.Table, info: DatasetInfo | None, *, split: str, why: str
 ) -> FoldClips:
-    """Go by the folds of the clips themselves, if they include those that the run has held out."""
+    """Go by the folds of the clips themselves, if they include some that the run has held out."""
     fold, heldout = run.result.fold, heldout_ids(run)
-    if heldout and (other := _as_other_clips(heldout, _heldout_labels(run, heldout), clips, fold=fold)):
-        return other
     column, _, value = fold.partition("=")
+    cells = _fold_cells(clips, fold)
+    has_column = value in cells and len(fold_names(cells)) >= 3
+    has_folds = has_column or (info is not None and bool(DRAWN_FOLDS.fullmatch(column)))
+    labels = _heldout_labels(run, heldout)
+    if heldout and (other := _as_other_clips(heldout, labels, clips, fold=fold, has_folds=has_folds)):
+        return other
     if info is not None and DRAWN_FOLDS.fullmatch(column):
         require_same_draw(run, data, info)
         return _of_split(
             splits_by_id(read_annotations(data, info, fold)), split, fold=fold, source=data, given=len(clips)
         )
-    cells = _fold_cells(clips, fold)
-    if (heldout or info is not None) and value in cells and len(fold_names(cells)) >= 3:
+    if (heldout or info is not None) and has_column:
         splits = dict(zip(clips["clip_id"].to_pylist(), splits_of_fold(cells, value), strict=True))
         return _of_split(splits, split, fold=fold, source=data, given=len(clips))
     return FoldClips(doubt=_doubt(fold, why))
@@ -150,21 +154,32 @@ def _doubt(fold: str, why: str) -> str:
     return f"The clips of the run's fold {fold} cannot be chosen, so it may have trained on some of these: {why}."
 
 
-def _as_other_clips(own_ids: list[str], own: Labels, clips: pa.Table, *, fold: str) -> FoldClips | None:
+def _as_other_clips(
+    own_ids: list[str], own: Labels, clips: pa.Table, *, fold: str, has_folds: bool
+) -> FoldClips | None:
     """Return the choice for clips that are no version of the run's; None if they are one.
 
-    In a version, most ids of the smaller set are in the other, and the labels do not speak against it.
+    In a version, most ids of the smaller set are in the other, and the labels do not speak against it. Fewer ids are
+    enough if the clips also have the run's folds.
     """
     shared = set(own_ids).intersection(clips["clip_id"].to_pylist())
     if not shared:
         return FoldClips()
-    if 2 * len(shared) <= min(len(own_ids), len(clips)):
+    if not has_folds and 2 * len(shared) <= min(len(own_ids), len(clips)):
         why = "Only some ids are those of the run's dataset"
     elif _are_unrelated(own, _labels_of(clips)):
         why = "The ids are those of the run's dataset, but the labels agree no better than chance"
     else:
         return None
     return FoldClips(reason=f"{why}, so the run's fold {fold} does not choose the clips", given=len(clips))
+
+
+def _has_same_folds(own: pa.Table, clips: pa.Table, fold: str) -> bool:
+    """Whether the clips that both tables have agree in the column of a fold."""
+    ours = dict(zip(own["clip_id"].to_pylist(), _fold_cells(own, fold), strict=True))
+    theirs = dict(zip(clips["clip_id"].to_pylist(), _fold_cells(clips, fold), strict=True))
+    shared = [clip for clip in ours if clip in theirs]
+    return bool(agree_beyond_chance([ours[clip] for clip in shared], [theirs[clip] for clip in shared]))
 
 
 def _are_unrelated(own: Labels, given: Labels) -> bool:

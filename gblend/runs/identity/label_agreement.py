@@ -7,8 +7,12 @@ mistake scores training clips. So equal ids count unless the labels speak agains
 from collections import Counter
 from collections.abc import Hashable, Sequence
 
+import numpy as np
+
 SIGNIFICANCE = 0.01
 """The largest probability with which unrelated labels pass for the same ones."""
+
+PERMUTATIONS = 999
 
 
 def agree_beyond_chance(own: Sequence[Hashable], given: Sequence[Hashable]) -> bool | None:
@@ -31,4 +35,18 @@ def agree_beyond_chance(own: Sequence[Hashable], given: Sequence[Hashable]) -> b
         return True
     equal = sum(one == other for one, other in zip(own, given, strict=True))
     is_closer_to_always = equal / clips > (1 + by_chance) / 2  # With few clips, one wrong label hides significance.
-    return is_closer_to_always or bool(equal and bdtrc(equal - 1, clips, by_chance) <= SIGNIFICANCE)
+    if is_closer_to_always or (equal and bdtrc(equal - 1, clips, by_chance) <= SIGNIFICANCE):
+        return True
+    return _beats_permutations(own, given, equal=equal)
+
+
+def _beats_permutations(own: Sequence[Hashable], given: Sequence[Hashable], *, equal: int) -> bool:
+    """The binomial test is quick, but overrates chance if one class has most clips. A permutation test does not."""
+    codes = {label: code for code, label in enumerate(dict.fromkeys([*own, *given]))}
+    ours, theirs = (np.array([codes[label] for label in labels]) for labels in (own, given))
+    rng, as_good = np.random.default_rng(0), 1
+    for _ in range(PERMUTATIONS):
+        as_good += int(np.count_nonzero(ours == rng.permutation(theirs)) >= equal)
+        if as_good > SIGNIFICANCE * (PERMUTATIONS + 1):
+            return False
+    return True

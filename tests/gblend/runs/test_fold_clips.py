@@ -85,6 +85,34 @@ def test_unrelated_clips_with_the_same_ids_are_all_scored(root, tmp_path, has_da
     assert note.endswith("60 of the 60 given clips are scored.")
 
 
+@pytest.mark.parametrize("has_dataset", [True, False], ids=["with its dataset", "without"])
+def test_a_small_part_of_a_copy_keeps_its_column_of_folds(root, tmp_path, has_dataset):
+    added = table(seed=1).assign(id=[f"new_{row:03}" for row in range(CLIPS)])
+    clips = pd.concat([table()[:36], added]).assign(fold=np.arange(36 + CLIPS) % 3)
+    copy, path = preprocess(clips, tmp_path / "copy"), shutil.copytree(root / "run", tmp_path / "run")
+    if not has_dataset:
+        (path / "data.json").write_text('{"path": "/gone/nowhere", "checksums": {}}')
+    run, expected = gb.load_run(path), sorted(clips["id"][clips["fold"] == 1])
+    assert (
+        scored_ids(run.evaluate(copy, views=1)) == sorted(run.load_model().open_clips(copy.path).clip_ids) == expected
+    )
+
+
+def test_a_small_part_of_a_copy_is_refused_if_the_dataset_of_drawn_folds_is_gone(tmp_path):
+    run = fit(preprocess(table(), tmp_path / "data"), "3-fold=1", tmp_path / "run")
+    copy = preprocess(table()[:36], tmp_path / "copy")
+    shutil.rmtree(tmp_path / "data")
+    with pytest.raises(gb.InputError, match="would now have training clips"):
+        run.evaluate(copy, views=1)
+
+
+def test_noisy_labels_of_a_rare_class_agree_and_unrelated_ones_do_not():
+    rows = np.arange(1000)
+    own = rows % 100 == 0
+    assert agree_beyond_chance(own.tolist(), (own ^ (rows % 9 == 0)).tolist())
+    assert agree_beyond_chance(own.tolist(), (rows % 9 == 0).tolist()) is False
+
+
 @pytest.mark.parametrize(("classes", "clips"), [(2, 40), (10, 60), (400, 2000)])
 def test_unrelated_labels_seldom_pass_and_noisy_ones_always(classes, clips):
     rng, trials = np.random.default_rng(0), 100
