@@ -5,9 +5,10 @@ for the runs of every release, but a small encoder counts as much as a large one
 """
 
 import math
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
 from statistics import fmean
+from typing import Any
 
 from gblend.config.settings import with_defaults
 from gblend.data.batches import steps_per_epoch
@@ -30,7 +31,7 @@ class TrainingSummary:
     """Encoder passes, with probes and the runs that it builds on, relative to naive training."""
     epochs: float
     """Epochs that its model may train, with those of the runs that it starts or learns from. NaN for a solver.
-    An epoch with more passes than one of naive training counts for as many more."""
+    An epoch that its settings make longer than one of naive training counts for as many more."""
     score: float
     """Of the fused or only head on T', at the kept epoch; for all tasks together, the mean over tasks. May be NaN."""
     runs_at_epoch_0: int
@@ -104,7 +105,12 @@ def _passes(run: FinishedRun) -> int:
     is_refitted = settings["blend"]["refit_on"] != "none"  # Its ``train_clips`` include those of the second fit.
     if samples_of_one > 0 and not _method(run).has_solver and not is_refitted:
         return max(1, round(result.train_samples / samples_of_one))
-    steps = steps_per_epoch(result.train_clips, settings["batch_size"])
+    return _passes_by(settings, run)
+
+
+def _passes_by(settings: Mapping[str, Any], run: FinishedRun) -> int:
+    """Return the passes of an epoch by some settings, with the clips and the batch size of a run."""
+    steps = steps_per_epoch(run.result.train_clips, with_defaults(run.config)["batch_size"])
     return max(settings["epoch_passes"], math.ceil(settings["min_epoch_steps"] / steps))
 
 
@@ -113,10 +119,14 @@ def _all_passes(runs: Sequence[FinishedRun]) -> float:
 
 
 def _epoch_length(runs: Sequence[FinishedRun], usual: Sequence[FinishedRun]) -> float:
-    """Return the passes of an epoch over those of the usual runs. Passes over other clips cannot be compared."""
-    by_clips = {run.result.train_clips: _passes(run) for run in usual}
-    ratios = [_passes(run) / by_clips[run.result.train_clips] for run in runs if run.result.train_clips in by_clips]
-    return fmean(ratios) if ratios else 1.0
+    """Return the passes of an epoch over those that the settings of the usual runs would give.
+
+    Larger batches or fewer clips take more passes for the same ``min_epoch_steps``. Such an epoch is not longer.
+    """
+    if not usual:
+        return 1.0
+    settings = with_defaults(usual[0].config)
+    return fmean(_passes(run) / _passes_by(settings, run) for run in runs)
 
 
 def _is_pretrained(run: FinishedRun) -> bool:

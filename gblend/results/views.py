@@ -113,6 +113,8 @@ def _usable_evaluations(run: FinishedRun, *, has_windows: bool) -> tuple[dict[Pr
     for path, scores in (read_evaluations(run.directory) if run.directory else {}).items():
         if scores.split in run.result.scores and (scores.views == CENTRAL or not has_windows):
             continue
+        if not scores.clips and run.result.primary_score(scores.split) is None:  # Predictions without labels.
+            continue
         if fits_run(run, scores):
             usable[scores.split, scores.views] = scores
         else:

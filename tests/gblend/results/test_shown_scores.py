@@ -82,6 +82,12 @@ def test_a_run_without_any_score_gets_a_table(tmp_path):
     assert gb.load_comparison(run.path).evaluate(split="test").table["test"][0].as_py() > 0.8
 
 
+def test_predictions_for_a_split_without_labels_are_not_said_to_have_other_labels(tmp_path):
+    data = write(tmp_path / "data", labels=pd.Series(LABELS).astype(str).where(SPLITS != "test"))
+    run = gb.fit(data, CONFIG, out=tmp_path / "run", method="linear")
+    assert "other clips or labels" not in " ".join(str(gb.load_comparison(run.path).evaluate(split="test")).split())
+
+
 def test_cost_is_in_proportion_to_the_steps(trained):
     comparison = gb.load_comparison(trained)
     rows = {row["method"]: row["training"] for row in comparison.to_json()["rows"]}
@@ -91,6 +97,15 @@ def test_cost_is_in_proportion_to_the_steps(trained):
         assert rows[method]["cost"] / rows["naive"]["cost"] == pytest.approx(count / passes["naive"])
         assert rows[method]["epochs"] / rows["naive"]["epochs"] == pytest.approx(count / passes["naive"])
     assert rows["linear"]["cost"] / rows["naive"]["cost"] == pytest.approx(1 / CONFIG.epochs)
+
+
+def test_another_batch_size_for_the_same_steps_has_the_same_epochs(tmp_path):
+    methods = ["naive(batch_size=18)", "naive(batch_size=36)"]
+    comparison = gb.compare(write(tmp_path / "data"), CONFIG, out=tmp_path / "out", methods=methods, seeds=[0])
+    rows = {row["method"]: row["training"] for row in comparison.to_json()["rows"]}
+    small, large = (rows[method] for method in methods)
+    assert large["cost"] == pytest.approx(2 * small["cost"])
+    assert large["epochs"] == small["epochs"] == CONFIG.epochs
 
 
 FORMER = ",".join(FIRST_COLUMNS)
