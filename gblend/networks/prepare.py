@@ -52,7 +52,7 @@ def prepare_for_training(model: BlendModel, config: TrainConfig, compute: Comput
                 "warning: with --batch-norm sync, --compile inductor leaves the encoders with BatchNorm layers "
                 "uncompiled; use --batch-norm local, or leave --compile out"
             )
-        model.set_compiled(True)
+        model.compile_parts()
 
 
 def prepare_backends(network: nn.Module, compute: ComputeConfig) -> None:

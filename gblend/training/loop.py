@@ -301,7 +301,7 @@ def refit(
 def begin_refit(model: BlendModel, config: TrainConfig, *, fresh_head: Mapping[str, Tensor]) -> TrainState:
     """Return the new head before its first step."""
     branch = model.branch(FUSED)
-    branch.set_compiled(False)  # Frozen encoders would need graphs of their own, for a few epochs of forward passes.
+    branch.compiled = False  # Frozen encoders would need graphs of their own, for a few epochs of forward passes.
     branch.requires_grad_(False)
     branch.heads.requires_grad_(True)
     branch.heads[FUSED].load_state_dict(fresh_head)

@@ -46,7 +46,7 @@ def one_step(model, *hooks: StepHook, config=CONFIG, compiled=False) -> dict[str
     """Return the gradient of every parameter in the only step of an epoch."""
     model = copy.deepcopy(model)
     if compiled:
-        model.set_compiled(True)
+        model.compile_parts()
     before = {name: values.detach().clone() for name, values in model.named_parameters()}
     weights = dict.fromkeys(model.head_names, 1.0)
     learner = Learner(model=model, weights=weights, optimizer=make_optimizer(model, config), hooks=hooks)

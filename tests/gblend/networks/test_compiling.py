@@ -60,7 +60,7 @@ def two_encoders():
     """Return a compiled model with a trunk and a custom encoder, and its inputs."""
     config = replace(tiny_config().model, encoders=EncodersConfig(rgb=f"{__name__}:Small"))
     model = make_model(MODALITIES, len(CLASSES), config, seed=0).train()
-    model.set_compiled(True)
+    model.compile_parts()
     return model, {"rgb": torch.randn(4, 3, 2, 8, 8), "logmel": torch.randn(4, 1, 8, 40)}
 
 
@@ -87,7 +87,7 @@ def test_batches_on_both_sides_of_16_clips_are_compiled_before_the_first_step(cl
     config = tiny_config(batch_size=16, missing="zero" if absent else "drop")
     data = replace(tiny_data(train=clips, absent={"logmel": absent}), modalities=("logmel",))
     model = make_model(data.modalities, len(CLASSES), config.model, seed=0).train()
-    model.set_compiled(True)
+    model.compile_parts()
     with traced_graphs() as graphs, compiler_settings(cores=1):
         compile_ahead(model, data, config)
         ahead = len(graphs)
@@ -101,7 +101,7 @@ def test_the_graph_for_empty_waveforms_serves_real_ones():
     config = tiny_config().with_settings({"model.encoders.waveform": f"{__name__}:Small"})
     data = replace(tiny_data(), modalities=("waveform",))
     model = make_model(data.modalities, len(CLASSES), config.model, seed=0).train()
-    model.set_compiled(True)
+    model.compile_parts()
     with traced_graphs() as graphs, compiler_settings(cores=1):
         compile_ahead(model, data, config)
         model({"waveform": torch.randn(empty_inputs(data, config)["waveform"].shape)})
@@ -147,7 +147,7 @@ def test_a_hook_that_comes_after_compiling_is_called():
         for layer in (model.encoders["logmel"].stem[0], model.encoders["rgb"].network.layer):
             layer.register_forward_hook(lambda module, inputs, output: -output)
         after = model(inputs)
-    model.set_compiled(False)
+    model.compiled = False
     for name in MODALITIES:
         assert not torch.allclose(after[name], before[name])
         torch.testing.assert_close(after[name], model(inputs)[name])
