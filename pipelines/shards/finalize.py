@@ -139,7 +139,7 @@ def finalize_dataset(dataset_plan: DatasetPlan, tally: Tally, *, wall_s: float) 
         logger.warning(f"note: {name} has up to {steps} steps, and models see every clip {shortened}")
     added, incomplete = unchanged_columns(done, dataset_plan.info)
     done = add_missing_files(store, done, {**of_files, **added})
-    columns = {**of_files, **kept_columns(done)}
+    columns = {**of_files, **kept_columns(store, done)}
     annotations = b""
     if features.rules.always_stores_annotations or not _is_told_by_shards(dataset_plan, tally):
         annotations = _to_parquet(_join_annotations(manifest, ledger))
