@@ -36,6 +36,7 @@ from gblend.process.logs import PROGRESS, redirect_log
 from gblend.process.machine_limits import count_cores, is_on_cluster
 from gblend.process.system import require_unix
 from gblend.schemas.features import FORMAT_VERSION, STORED_MODALITIES, FeatureSpec, FlowSpec
+from gblend.schemas.layout import CLIPS_FILE
 from gblend.schemas.tables import pc
 from gblend.storage.files import Store, exists
 from gblend.storage.job_log import save_log
@@ -189,7 +190,9 @@ def _plan(config: PreprocessConfig) -> DatasetPlan:
     if repairs := [plan for plan in dataset_plan.shards if plan.wrong_color_rows]:
         clips = sum(len(plan.wrong_color_rows) for plan in repairs)
         logger.info(f"preprocess: {clips} clips in {len(repairs)} shards have wrong colors, and are decoded again")
-    if dataset_plan.info is not None:
+    # A dataset of format 3 may have its annotations only in the shards.
+    has_all_clips = not any(CLIPS_FILE in plan.restores for plan in dataset_plan.shards)
+    if dataset_plan.info is not None and (dataset_plan.info.annotations or has_all_clips):
         for line in find_changes(
             dataset_plan.store, dataset_plan.info, manifest, with_examples=not config.erase_removed
         ):

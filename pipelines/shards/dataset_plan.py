@@ -175,6 +175,8 @@ def plan_dataset(manifest: CheckedManifest, config: PreprocessConfig, *, has_med
         shard = finished[plan.name]
         if not is_made_of(shard, manifest, plan.positions):
             return False
+        if not np.array_equal(matched[plan.name], plan.positions):  # A ledger that was made again may lack clips.
+            return False
         if not retries[plan.name].any():
             return True
         return not (added_modalities(shard.done) or sources.gone(plan.positions[is_stored(shard.ledger)]))
@@ -303,7 +305,8 @@ def _outdated_files(
 
 def _require_some_clip(manifest: CheckedManifest, config: PreprocessConfig, held: Sequence[ShardPlan]) -> None:
     """Refuse a manifest that has none of the clips of a dataset, because ``out`` is then a mistake."""
-    has_clips = any(plan.finished is not None and plan.finished.done.clips for plan in held)
+    shards = [plan.finished for plan in held if plan.finished is not None]
+    has_clips = any(shard.done.clips and not shard.has_lost_tables for shard in shards)
     if has_clips and not any((plan.positions >= 0).any() for plan in held):
         audio = " with their audio files" if AUDIO_URI in manifest.table.column_names else ""
         rates = " at their frame rates" if FRAME_RATE in manifest.table.column_names else ""

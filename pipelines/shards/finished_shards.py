@@ -72,6 +72,11 @@ class FinishedShard:
     new_ledger: bytes = b""
     """The file of a ledger that was made again, and is yet to be written."""
 
+    @property
+    def has_lost_tables(self) -> bool:
+        """Whether it has lost both ``clips.arrow`` and its ledger, so that it may not know which clips it holds."""
+        return bool(self.new_ledger) and CLIPS_FILE in self.lost
+
 
 def rows_hash(rows: pa.Table) -> str:
     """Return the SHA-256 of manifest rows and their tasks. It does not depend on the file or the version of Arrow."""
@@ -205,7 +210,7 @@ def _same_clips(
         span = {"start_s": row["start_s"], "end_s": row["end_s"]}
         # The span of a failed clip is only known from its id, if gblend has made that. Its frame rate is not known.
         failed_alike = row["clip_id"] == make_clip_id(uri, **span) and row.get(FRAME_RATE) is None
-        is_same = _is_stored_as(next(stored), row) if status == "ok" else failed_alike
+        is_same = is_stored_as(next(stored), row) if status == "ok" else failed_alike
         same.append(is_same and row["uri"] == uri)
     return np.where(same, positions, -1)
 
@@ -223,7 +228,7 @@ def _annotated_clips(
     return np.where(same, positions, -1)
 
 
-def _is_stored_as(stored: Mapping[str, Any], row: Mapping[str, Any]) -> bool:
+def is_stored_as(stored: Mapping[str, Any], row: Mapping[str, Any]) -> bool:
     """Whether a stored clip has span, frame rate and audio of a manifest row. An unused audio file is no change."""
     had, has = audio_file(stored), audio_file(row)
     is_unused = (

@@ -12,12 +12,13 @@ from collections import defaultdict
 from collections.abc import Collection, Mapping
 from concurrent.futures import ThreadPoolExecutor
 from dataclasses import dataclass
+from typing import Any
 
 import pyarrow as pa
 import pyarrow.parquet as pq
 
 from gblend.errors import shorten
-from gblend.pipelines.shards.finished_shards import THREADS
+from gblend.pipelines.shards.finished_shards import THREADS, is_stored_as
 from gblend.pipelines.shards.plan import is_shard_name, place_of, shard_index
 from gblend.schemas.indexes import DATASET_INDEX_FILE
 from gblend.schemas.layout import CLIPS_FILE, SHARD_LEDGER_FILE, DatasetInfo, ShardDone, shard_name
@@ -157,8 +158,9 @@ def _replaced_by_copies(store: Store, documents: Mapping[str, ShardDone], publis
             of_copy, of_source = (_clips_of(store, name, documents[name]) for name in (copy, source))
         except DamagedFileError:
             return source not in published
-        spans_agree = all(of_source.get(clip) in (None, span) for clip, span in of_copy.items() if span is not None)
-        return bool(of_copy) and of_copy.keys() <= of_source.keys() and spans_agree
+        pairs = [(had, has) for clip, has in of_copy.items() if has and (had := of_source.get(clip))]
+        are_same = all(had["uri"] == has["uri"] and is_stored_as(had, has) for had, has in pairs)
+        return bool(of_copy) and of_copy.keys() <= of_source.keys() and are_same
 
     return {
         source
@@ -170,12 +172,11 @@ def _replaced_by_copies(store: Store, documents: Mapping[str, ShardDone], publis
     }
 
 
-def _clips_of(store: Store, name: str, done: ShardDone) -> dict[str, tuple[object, ...] | None]:
-    """Return the file and the span of each clip by its id; None for one that has failed."""
+def _clips_of(store: Store, name: str, done: ShardDone) -> dict[str, dict[str, Any] | None]:
+    """Return the row in ``clips.arrow`` of each clip by its id; None for one that has failed."""
     ledger = read_shard_table(store, name, SHARD_LEDGER_FILE, done)
-    clips = read_shard_table(store, name, CLIPS_FILE, done).to_pylist()
-    spans = {row["clip_id"]: (row["uri"], row["start_s"], row["end_s"]) for row in clips}
-    return {clip_id: spans.get(clip_id) for clip_id in ledger["clip_id"].to_pylist()}
+    clips = {row["clip_id"]: row for row in read_shard_table(store, name, CLIPS_FILE, done).to_pylist()}
+    return {clip_id: clips.get(clip_id) for clip_id in ledger["clip_id"].to_pylist()}
 
 
 def _unpublished_copies(live: Mapping[str, ShardDone], published: Collection[str]) -> frozenset[str]:

@@ -154,7 +154,9 @@ def clips_of_lost_shards(
     to_decode: Positions,
 ) -> dict[str, Positions]:
     """Return the clips to decode that the dataset had in shards which cannot be used any more, by shard."""
-    lost = [name for name in sorted(found.published - finished.keys()) if info is not None or name in found.present]
+    # Clips that a shard does not know would pass for removed ones, and be erased.
+    usable = {name for name, shard in finished.items() if not shard.has_lost_tables}
+    lost = [name for name in sorted(found.published - usable) if info is not None or name in found.present]
     if not lost:
         return {}
     if info is not None and info.annotations:

@@ -1,7 +1,8 @@
 """Makes the missing or damaged files of a finished shard again, and leaves its other files as they are.
 
-``done.json`` keeps its entry of a file until the new one is in place. So after a kill or a failure, the file still
-counts as lost. Only the clips in use need their sources: a removed clip whose source is gone gets no values.
+``done.json`` describes a new file just before that appears. So after a kill or a failure, the file either counts as
+lost or has its checksum, also if another processor has rounded it differently. Only the clips in use need their
+sources: a removed clip whose source is gone gets no values.
 """
 
 import hashlib
@@ -60,18 +61,19 @@ def _restore_clips(store: Store, name: str, rows: pa.Table, done: ShardDone, con
     known = [used.get(row["clip_id"], row | {"group": "", "start_s": 0.0, "end_s": 0.0}) for row in stored]
     table = pa.Table.from_pylist(known, rows.schema)
     clips, file = clips_table(table, [outcomes.get(row["clip_id"], STORED) for row in stored]), f"{name}/{CLIPS_FILE}"
+    store.clear_unfinished(name)
     with store.publish([file]) as paths:
         with pa.ipc.new_file(paths[file], clips.schema) as opened:
             opened.write_table(clips)
         written = Path(paths[file]).read_bytes()
-    sha256 = hashlib.sha256(written).hexdigest()
-    done = replace(
-        done,
-        manifest=done.manifest if sha256 == done.checksums[CLIPS_FILE] else rows_hash(table),
-        sizes=done.sizes | {CLIPS_FILE: len(written)},
-        checksums=done.checksums | {CLIPS_FILE: sha256},
-    )
-    store.write(f"{name}/{DONE_FILE}", done.dumps().encode())
+        sha256 = hashlib.sha256(written).hexdigest()
+        done = replace(
+            done,
+            manifest=done.manifest if sha256 == done.checksums[CLIPS_FILE] else rows_hash(table),
+            sizes=done.sizes | {CLIPS_FILE: len(written)},
+            checksums=done.checksums | {CLIPS_FILE: sha256},
+        )
+        store.write(f"{name}/{DONE_FILE}", done.dumps().encode())
     return done
 
 

@@ -157,27 +157,36 @@ def write_modalities(
 ) -> Iterator[ShardWriter]:
     """Add modalities to a finished shard, or replace them. Its clips and its other files stay as they are.
 
-    With ``restores``, lost files are made again with their settings, so ``done.json`` goes on listing them.
+    With ``restores``, lost files are made again with their settings, so ``done.json`` goes on listing them. It is then
+    written before they appear: a file with other bytes but the same size would not count as lost after a kill.
     """
     store.clear_unfinished(shard)
     if not restores and any(feature_file(modality) in done.sizes for modality in schemas):
         # If this process is killed after replacing a file, done.json must not list the file with its old settings.
         done = without_modalities(done, schemas)
         store.write(f"{shard}/{DONE_FILE}", done.dumps().encode())
-    with _open_files(store, shard, done, schemas, None) as writer:
+    with _open_files(store, shard, done, schemas, None, restores=restores) as writer:
         yield writer
 
 
 @contextmanager
 def _open_files(
-    store: Store, shard: str, done: ShardDone, modalities: Mapping[str, pa.Schema], rows: pa.Table | None
+    store: Store,
+    shard: str,
+    done: ShardDone,
+    modalities: Mapping[str, pa.Schema],
+    rows: pa.Table | None,
+    *,
+    restores: bool = False,
 ) -> Iterator[ShardWriter]:
     """Open a file for each modality. At the end, write the tables of a new shard of these rows, and ``done.json``."""
     tables = () if rows is None else (CLIPS_FILE, SHARD_LEDGER_FILE)
     names = {f"{shard}/{file}": file for file in (*map(feature_file, modalities), *tables)}
     # A custom modality is rarely larger than a cache. If it is, its first reader makes its index.
     indexed = [f"{shard}/{feature_file(modality)}" for modality in modalities if modality in STORED_MODALITIES]
-    with store.publish([*names, *map(range_index_file, indexed)]) as paths:
+    indexes = [*map(range_index_file, indexed)]
+    # No job returns to a restored file, so its index must be there before it.
+    with store.publish([*indexes, *names] if restores else [*names, *indexes]) as paths:
         files = {file: paths[name] for name, file in names.items()}
         with ExitStack() as stack:
             opened = {
@@ -192,7 +201,10 @@ def _open_files(
                     opened_table.write_table(table)
         checksums = {names[name]: _write_range_index(paths[name], paths[range_index_file(name)]) for name in indexed}
         writer.finish(files, {file: checksums.get(file) or sha256_of(path) for file, path in files.items()})
-    store.write(f"{shard}/{DONE_FILE}", writer.done.dumps().encode())
+        if restores:
+            store.write(f"{shard}/{DONE_FILE}", writer.done.dumps().encode())
+    if not restores:
+        store.write(f"{shard}/{DONE_FILE}", writer.done.dumps().encode())
 
 
 def delete_shard(store: Store, shard: str) -> None:

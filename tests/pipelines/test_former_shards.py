@@ -8,6 +8,7 @@ import pytest
 import gblend as gb
 from tests.support import damaged_datasets as harm
 from tests.support.edited_datasets import Collection, files_in
+from tests.support.media import tone, write_media
 
 
 @pytest.fixture
@@ -111,3 +112,23 @@ def test_another_shard_with_the_name_of_a_former_one_is_taken_over(clips):
     manifest = clips.manifest()
     clips.file(new).unlink()
     assert clips.store(manifest=manifest).counts["failed"] == 0
+
+
+def test_a_shard_with_other_audio_is_not_the_source_of_a_copy(one_process, tmp_path):
+    """Release 0.16.0 gave the name of a deleted shard to a new one, here for the same videos with audio files."""
+    clips = Collection(tmp_path, modalities=("logmel",), sizes=(4, 2, 0))
+    clips.store()
+    clips.remove("clip01")
+    clips.store(erase_removed=True)
+    for clip, row in clips.rows.items():
+        row["audio"] = f"dubbed-{clip}.wav" if row["split"] == "train" else None
+        if row["audio"]:
+            write_media(clips.media / row["audio"], waveform=tone(900, seconds=0.4))
+    clips.store(tmp_path / "other")
+    (tmp_path / "other/train/00000").rename(clips.data / "train/00000")
+    (clips.data / "former.json").unlink()
+    assert not any("former shard" in finding for finding in clips.store().summary().findings)
+    expected, manifest = harm.values_in_use(clips.data), clips.manifest()
+    with harm.without_videos(clips):
+        clips.store(manifest=manifest)
+    assert harm.values_in_use(clips.data) == expected

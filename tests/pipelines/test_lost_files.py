@@ -1,5 +1,8 @@
 """A missing or damaged file concerns only its modality, and no job destroys what it cannot make again."""
 
+import hashlib
+import json
+import os
 import re
 import shlex
 import shutil
@@ -178,6 +181,53 @@ def test_without_dataset_json_no_shard_is_made_again_for_a_new_modality_or_a_fai
     (tmp_path / "late").rename(clips.file("clip00"))
     assert clips.store(manifest=manifest).counts["ok"] == 4
     assert before.items() <= harm.values_in_use(clips.data).items()
+
+
+@pytest.mark.parametrize("lost", [["ledger.arrow"], ["ledger.arrow", "clips.arrow"]])
+@pytest.mark.parametrize(("count", "failed"), [(4, 0), (6, 0), (6, 1)])
+def test_a_shard_of_a_stopped_job_without_its_ledger_costs_no_clip(one_process, tmp_path, lost, count, failed):
+    clips = Collection(tmp_path, sizes=(count, 0, 0))
+    if failed:
+        clips.file("clip01").write_bytes(b"no video")
+    expected = read_clips(clips.store())
+    for name in ("dataset.json", *(f"{SHARD}/{file}" for file in lost)):
+        (clips.data / name).unlink()
+    data = clips.store()
+    assert read_clips(data) == expected
+    assert data.counts["failed"] == failed
+
+
+def test_a_shard_that_does_not_know_its_clips_is_not_erased_without_their_videos(clips):
+    for name in ("dataset.json", f"{SHARD}/ledger.arrow", f"{SHARD}/clips.arrow"):
+        (clips.data / name).unlink()
+    refused(clips, f"{SHARD} is missing or damaged", erase_removed=True, max_error_rate=0.9)
+
+
+@pytest.mark.parametrize("name", ["logmel.arrow", "clips.arrow"])
+def test_a_kill_leaves_no_restored_file_with_the_former_checksum(one_process, tmp_path, monkeypatch, name):
+    clips = Collection(tmp_path, modalities=("logmel",), sizes=(4, 0, 0))
+    clips.store()
+    file, document = clips.data / SHARD / name, clips.data / SHARD / "done.json"
+    file.unlink()
+    done = json.loads(document.read_text())
+    done["checksums"][name] = "0" * 64  # As if another processor had rounded it differently.
+    document.write_text(json.dumps(done))
+    states, rename = [], os.replace
+
+    def rename_and_copy(source, target):
+        rename(source, target)
+        if str(target).startswith(str(file.parent)):
+            states.append(shutil.copytree(clips.data, tmp_path / f"killed{len(states)}"))
+
+    with monkeypatch.context() as patch:
+        patch.setattr(os, "replace", rename_and_copy)
+        clips.store()
+    assert len(states) >= 2
+    for state in states:
+        clips.store(state)
+        stored = files_in(state / SHARD)
+        assert json.loads(stored["done.json"])["checksums"][name] == hashlib.sha256(stored[name]).hexdigest()
+        assert stored == files_in(clips.data / SHARD)
 
 
 def test_a_shard_that_is_gone_is_not_replaced_by_failed_clips(clips):

@@ -6,6 +6,7 @@ import shutil
 from pathlib import Path
 
 import numpy as np
+import pyarrow as pa
 import pytest
 from torch.optim.optimizer import register_optimizer_step_post_hook
 
@@ -139,6 +140,16 @@ def test_preprocess_keeps_the_dataset_and_train_the_finished_run(release):
     assert main([*release["train"].split(), "--out", "finished"]) == 0
     assert [path.stat().st_mtime_ns for path in kept] == before
     assert "<svg" in Path("finished/report.html").read_text()
+
+
+def test_a_lost_table_of_clips_is_made_again_in_the_oldest_format(tmp_path, monkeypatch):
+    unpack_release(OLDEST, tmp_path)
+    monkeypatch.chdir(tmp_path)
+    file = Path("data/train/00000/clips.arrow")
+    expected = pa.ipc.open_file(file.read_bytes()).read_all()
+    file.unlink()
+    assert main(read("release.json")["preprocess"].split()) == 0
+    assert pa.ipc.open_file(file.read_bytes()).read_all().equals(expected)
 
 
 def test_a_finished_run_repeats_its_losses_and_classifies_videos(release):
