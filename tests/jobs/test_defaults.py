@@ -37,5 +37,7 @@ def test_the_command_line_has_the_defaults_of_the_api(job):
         arguments = defaults_of(function)
         # Without a dataclass of settings, the API makes the default one.
         shared = (flags.keys() & arguments.keys()) - {"compute", "limits"}
+        if job == "preprocess":  # None leaves these to the recipe, and without one stands for the flags' defaults.
+            shared -= {"modalities", "rgb", "flow", "logmel", "waveform"}
         assert shared
         assert {name: flags[name] for name in shared} == {name: arguments[name] for name in shared}

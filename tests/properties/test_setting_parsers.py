@@ -1,6 +1,8 @@
 """Settings that are written are read back, and any other text gives a configuration or an `InputError`."""
 
+import json
 from contextlib import suppress
+from dataclasses import asdict
 
 from hypothesis import assume, example, given, strategies as st
 
@@ -62,4 +64,5 @@ def test_any_value_gives_settings_that_can_be_stored_or_an_input_error(name, val
         config = CONFIG.with_settings({name: value})
     except InputError:
         return
-    assert CONFIG.with_settings(config.to_json()) == config
+    assert CONFIG.with_settings(json.loads(json.dumps(asdict(config)))) == config
+    assert CONFIG.with_settings(config.to_json()).to_json() == config.to_json()  # It has 0 for an open floor.

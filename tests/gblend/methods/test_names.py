@@ -8,6 +8,7 @@ from tests.support.paths import ROOT
 OTHER_MEANINGS = {
     "gblend/search/tune_space.py": {"linear"},
     "gblend/config/blend_config.py": {"offline", "equal"},  # Values of blend.reuse and blend.encoder_rates.
+    "gblend/recipes/paper.py": {"online"},  # A recipe declares its default method, and compares no name.
     "gblend/search/near_recipe.py": {"equal"},
     "gblend/search/recipe_spaces.py": {"equal"},
     "gblend/search/search_spaces.py": {"offline"},
