@@ -21,7 +21,7 @@ from gblend.storage.documents import to_json
 from gblend.storage.files import exists, write_bytes
 from gblend.storage.outputs import require_writable_file
 from gblend.storage.paths import PathLike, absolute
-from gblend.workers.train_runs import result_text
+from gblend.workers.runs_report import result_text
 
 
 class Run(EvaluationMixin, PredictionMixin, DetectionMixin):

@@ -47,7 +47,8 @@ from gblend.storage.dataset_files import read_dataset_info
 from gblend.storage.files import exists
 from gblend.storage.outputs import claim_output, require_no_live_comparison
 from gblend.storage.paths import PathLike, absolute, path_text
-from gblend.workers.train_runs import result_text, train_plans
+from gblend.workers.runs_report import result_text
+from gblend.workers.train_runs import train_plans
 
 logger = logging.getLogger(__name__)
 

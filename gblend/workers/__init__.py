@@ -1,6 +1,7 @@
 """Workers that train and evaluate runs, on this machine or on a Ray cluster. The way of a run to a worker:
 
     train_runs.py              queues the unfinished runs of a comparison, and says how they end
+      runs_report.py           shows their progress, and their scores
       compile_hint.py          tells a long job on GPUs of --compile
       placement.py             how many workers fit on the nodes that resources.py finds
       run_queue.py             gives each worker its next task

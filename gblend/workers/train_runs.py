@@ -8,11 +8,9 @@ the same command started again, continues where it was interrupted.
 """
 
 import logging
-import math
-import threading
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import contextmanager, nullcontext
-from dataclasses import dataclass, field, replace
+from dataclasses import replace
 from functools import partial
 
 from gblend.config import ComputeConfig
@@ -29,12 +27,9 @@ from gblend.process.system import require_unix
 from gblend.runs.identity.run_files import delete_ray_directories
 from gblend.runs.identity.same_work import code_checksums
 from gblend.runs.plan import Plan
-from gblend.runs.progress import BRANCH_EPOCH, with_label
+from gblend.runs.progress import BRANCH_EPOCH
 from gblend.runs.tracking.loggers import open_group
 from gblend.runs.trainer import Trainer
-from gblend.schemas.heads import heads_by_task
-from gblend.schemas.run import RunResult
-from gblend.scoring.head_metrics import metric_text
 from gblend.storage.job_log import save_log
 from gblend.storage.shared_memory import memory_limit
 from gblend.workers.compile_hint import CompileHint, may_gain_by_compiling
@@ -49,17 +44,12 @@ from gblend.workers.placement import (
     this_machine,
     workers_per_gpu,
 )
-from gblend.workers.restarts import TaskError
 from gblend.workers.run_queue import QueuedTask, RunQueue, at_work
+from gblend.workers.runs_report import RunsReport, planned_result_text
 from gblend.workers.session import connect
 from gblend.workers.worker import TrainRun, Worker, WorkerProcess
 
 logger = logging.getLogger(__name__)
-
-
-NAMED_RUNS = 2
-"""Number of runs that the progress line names.
-The other runs are only counted."""
 
 
 def train_plans(
@@ -184,7 +174,7 @@ def train_in_process(
             report = partial(report_epoch, number - 1) if report_share else None
             runner = process.runner(plan, after_epoch=report, reports_progress=False)
             result = runner.run(run.spec, run.directory, run.needed)
-            logger.info(f"[{number}/{len(runs)}] {_planned_result_text(plan, result)}")
+            logger.info(f"[{number}/{len(runs)}] {planned_result_text(plan, result)}")
 
 
 @contextmanager
@@ -323,55 +313,6 @@ def train_on_workers(
     raise_failures(queue.tasks, queue.failures, queue.first_error)
 
 
-@dataclass(kw_only=True)
-class RunsReport:
-    """Collects the reports of all workers, which may come from several threads."""
-
-    runs: Sequence[TrainRun]
-    report: Report
-    finished: int = 0
-    _ended_epochs: float = 0.0
-    _current: dict[int, tuple[float, str]] = field(default_factory=dict)
-    _lock: threading.Lock = field(default_factory=threading.Lock)
-
-    def update(self, index: int, share: float, note: str) -> None:
-        """Show the progress of all runs after the progress of one run has changed."""
-        with self._lock:
-            self._current[index] = share, note
-            self._show()
-
-    def finish(self, index: int, result: RunResult) -> None:
-        """Show the scores of a finished run."""
-        with self._lock:
-            self.finished += 1
-            logger.info(f"[{self.finished}/{len(self.runs)}] {_planned_result_text(self.runs[index].plan, result)}")
-            self._end(index)
-
-    def fail(self, index: int, reason: TaskError) -> None:
-        """Explain why a run has failed."""
-        with self._lock:
-            if len(self.runs) > 1:  # Otherwise the error follows at once.
-                logger.warning(f"{self.runs[index].title} failed: {reason}")
-            self._end(index)
-
-    def _end(self, index: int) -> None:
-        self._current.pop(index, None)
-        self._ended_epochs += self.runs[index].epochs
-        self._show()
-
-    def _show(self) -> None:
-        current = [*self._current.items()]
-        done = self._ended_epochs + sum(self.runs[index].epochs * share for index, (share, _) in current)
-        if len(current) == 1:
-            note = current[0][1][1]
-        else:
-            others = len(current) - NAMED_RUNS
-            note = ", ".join(self.runs[index].title for index, _ in current[:NAMED_RUNS])
-            note += f" and {others} more" if others > 0 else ""
-        total = sum(run.epochs for run in self.runs)
-        self.report(done / total if total else 1.0, note)  # An ensemble takes no time.
-
-
 def raise_failures(tasks: Sequence[QueuedTask], failures: Mapping[int, str], cause: Exception | None = None) -> None:
     """Raise ``RuntimeError`` with a line that names all tasks that failed or could not start, if there are any."""
     if not failures:
@@ -382,24 +323,3 @@ def raise_failures(tasks: Sequence[QueuedTask], failures: Mapping[int, str], cau
     raise RuntimeError(
         f"{len(failures)} of {len(tasks)} runs ({reasons}); the same command trains only these"
     ) from cause
-
-
-def _planned_result_text(plan: Plan, result: RunResult) -> str:
-    return with_label(plan.label, result_text(replace(result, method=plan.shown_method(result.method))))
-
-
-def result_text(result: RunResult) -> str:
-    """Return one line with the scores of a finished run."""
-    run = f"{result.method} seed {result.seed}{f' ({result.fold})' if result.fold else ''}"
-    by_split = {split: score for split in result.scores if (score := result.primary_score(split)) is not None}
-    if not by_split:
-        return f"{run}: not scored, {result.seconds:.0f} s"
-    heads = [score for of_split in result.scores.values() for score in of_split.values() if score.count]
-    if heads and not any(math.isfinite(score.loss_nats) for score in heads):
-        return f"{run}: it has diverged, {result.seconds:.0f} s"
-    metric = metric_text(next(iter(by_split.values())).metric)
-    others = {split: f" {text}" for split, score in by_split.items() if (text := metric_text(score.metric)) != metric}
-    scores = ", ".join(f"{split}{others.get(split, '')} {score.value:.3f}" for split, score in by_split.items())
-    together = " of all tasks together" if len(heads_by_task(result.heads)) > 1 else ""
-    kept = "" if result.kept_epoch is None else f", epoch {result.kept_epoch} of {result.epochs}"
-    return f"{run}: {result.primary} {metric}{together} {scores}{kept}, {result.seconds:.0f} s"

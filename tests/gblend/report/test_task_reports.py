@@ -17,7 +17,7 @@ from gblend.schemas.run import OUTPUTS_FILE, HeadScore, PredictionScores, run_re
 from gblend.scoring.head_outputs import HeadOutputs, save_outputs
 from gblend.scoring.predictors import fit_and_score, score_heads
 from gblend.storage.documents import to_json
-from gblend.workers.train_runs import result_text
+from gblend.workers.runs_report import result_text
 from tests.support.reports import write_report
 from tests.support.synthetic import estimate, history, result, write_run
 

@@ -15,7 +15,7 @@ from gblend.scoring.head_outputs import join_outputs, load_outputs
 from gblend.scoring.predictors import score_predictions
 from gblend.storage.documents import read_json, read_lines, to_json, write_json
 from gblend.training.measure import measure
-from gblend.workers.train_runs import result_text
+from gblend.workers.runs_report import result_text
 from tests.support.tiny import CLASSES, MODALITIES, NOUN, VERB, tiny_config, tiny_data
 from tests.support.trained_runs import (
     remove_new_settings,

@@ -24,7 +24,8 @@ from gblend.process.durations import periodic_log
 from gblend.runs.plan import Plan, PlannedRun, make_plan
 from gblend.runs.runner import Runner
 from gblend.workers.restarts import TaskError
-from gblend.workers.train_runs import RunsReport, raise_failures, train_here, train_on_cluster, train_plans
+from gblend.workers.runs_report import RunsReport
+from gblend.workers.train_runs import raise_failures, train_here, train_on_cluster, train_plans
 from gblend.workers.worker import TrainRun
 from tests.support.interrupted_runs import assert_same_run, killing
 from tests.support.paths import ROOT
