@@ -170,7 +170,7 @@ TRAINING = {
         lambda: jobs.fit({"input.transforms.other": {"a": importlib.import_module("lab").AUGMENT}}),
     ),
     "recipe": ExtensionPoint(
-        "recipes.py",
+        "recipes/loading.py",
         "def recipe():\n    settings = {'epochs': 1, 'min_epoch_steps': 0, 'optim.clip_norm': float(value())}\n"
         "    return gb.recipes.features().with_settings(settings)",
         lambda: jobs.compare("lab:recipe"),

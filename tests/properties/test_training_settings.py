@@ -161,8 +161,8 @@ def blended(record, blend: gb.BlendConfig, previous: np.ndarray | None) -> np.nd
     while (excess := (weights - blend.weight_cap).clip(min=0).sum()) > 1e-12:
         is_below = weights < blend.weight_cap
         weights = np.where(is_below, weights + excess / is_below.sum(), blend.weight_cap)
-    if weights[2] < blend.fused_floor:
-        weights = np.append(weights[:2] * (1 - blend.fused_floor) / weights[:2].sum(), blend.fused_floor)
+    if weights[2] < blend.floor:
+        weights = np.append(weights[:2] * (1 - blend.floor) / weights[:2].sum(), blend.floor)
     return weights
 
 

@@ -2,6 +2,7 @@
 
 import json
 import logging
+import os
 from dataclasses import replace
 from types import SimpleNamespace
 
@@ -91,7 +92,7 @@ def test_so_does_a_crash_of_the_worker(data, tmp_path, monkeypatch, as_on_a_gpu,
     script = tmp_path / "g++"
     script.write_text("#!/bin/sh\nkill -SEGV $PPID\n")
     script.chmod(0o755)
-    monkeypatch.setenv("CXX", str(script))
+    monkeypatch.setenv("PATH", f"{tmp_path}:{os.environ['PATH']}")  # A running fork server has read CXX already.
     monkeypatch.setenv("TORCHINDUCTOR_CACHE_DIR", str(tmp_path / "cache"))
     monkeypatch.setattr("gblend.dry_run.job.LONG_JOB_S", 0.0)
     estimate = dry_run(data, tmp_path / "run", gb.ComputeConfig())
