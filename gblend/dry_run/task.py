@@ -98,9 +98,11 @@ class DryRunTask(TrainRun):
                 muted("gblend.runs.runner", below=logging.WARNING),
             ):
                 return self._project(process, phases)
+        except CompileError as error:
+            if self.repeated is None:
+                raise
+            raise CompileError(error.problem) from error  # The user has not given the flag that it advises against.
         except Exception as error:
-            if self.repeated is not None and isinstance(error, CompileError):  # The user has not asked for it.
-                raise JobError(error.problem) from error
             failure = JobError(f"in {_phase_text(phases.path)}: {error_text(error)}")
             raise failure.with_traceback(error.__traceback__) from error
 

@@ -70,7 +70,7 @@ def compile_ahead(model: BlendModel, data: RunData, config: TrainConfig) -> None
             failure, cause = _explain(error, device), error
             if not failure:
                 raise
-        # A worker that raised alone would leave the others in a collective, where they count as lost and are restarted.
+        # A worker that raised alone would leave the others in a collective, until its time-out.
         if (rank := distributed.first_rank_without(not failure, device=device)) is not None:
             failure = distributed.broadcast_object(failure, device=device, source=rank)
             where = f" on worker {rank}" if distributed.world_size() > 1 else ""

@@ -32,6 +32,7 @@ from gblend.process.termination import RunStoppedError
 from gblend.ray_internals import train as internals
 from gblend.runs.identity.run_files import RAY_PREFIX
 from gblend.storage.files import delete
+from gblend.training.compile_ahead import CompileError
 from gblend.workers.attempt import Attempt, expect_worker, new_attempt
 from gblend.workers.group_relay import GroupRelay
 from gblend.workers.placement import resources_of
@@ -236,7 +237,7 @@ def _work_on_tasks(settings: dict[str, Any]) -> None:
             return
         try:
             result = attempt.work(process, log)
-        except RunStoppedError as error:
+        except (RunStoppedError, CompileError) as error:  # All workers raise these, and no restart would help.
             distributed.barrier()  # The first worker writes last.
             ray.get(relay.close.remote(str(error)))
             return

@@ -181,19 +181,21 @@ def test_a_missing_compiler_is_named(tmp_path, monkeypatch):
     assert missing_tool(torch.device("cuda")) in ("a C compiler (my-cc)", "the Python package triton")
 
 
-@pytest.mark.slow
-def test_without_a_compiler_one_line_has_the_remedy_and_the_run_resumes_with_it(tmp_path):
+@pytest.mark.parametrize(
+    "workers", [pytest.param(1, marks=pytest.mark.slow), pytest.param(2, marks=pytest.mark.release)]
+)
+def test_without_a_compiler_one_line_has_the_remedy_and_the_run_resumes_with_it(tmp_path, workers):
     data = write_noisy(tmp_path / "data")
     (tmp_path / "config.json").write_text(json.dumps(NOISY_CONFIG.to_json()))
     command = f"train {tmp_path}/config.json --data {data} --out {tmp_path}/run --method uni:logmel"
     environment = os.environ | {"CXX": "no-such-g++", "TORCHINDUCTOR_CACHE_DIR": str(tmp_path / "cache")}
-    arguments = [sys.executable, "-m", "gblend", *command.split(), "--compile"]
+    arguments = [sys.executable, "-m", "gblend", *command.split(), f"--workers={workers}", "--compile"]
     ended = subprocess.run([*arguments, "inductor"], env=environment, capture_output=True, text=True, check=False)
     output = ended.stdout + ended.stderr
     assert ended.returncode == 1
     assert "needs a C++ compiler (no-such-g++)" in ended.stderr.splitlines()[-1]
     assert "--compile none" in ended.stderr.splitlines()[-1]
-    assert (output.count("compiling the encoders"), output.count("Traceback")) == (1, 0)
+    assert (output.count("compiling the encoders"), output.count("needs a C++"), "Traceback" in output) == (1, 1, False)
     assert main([*command.split(), "--compile", "none", "--in-process"]) == 0
 
 
