@@ -63,7 +63,7 @@ def test_pooling_in_onnx_gives_the_means_of_pytorch(cells):
         {
             "fusion": "nl-gate",
             "visual_grid": 3,
-            "encoders": EncodersConfig(logmel="tests.gblend.training.test_step:Small"),
+            "encoders": EncodersConfig(logmel="tests.gblend.networks.test_compiling:Small"),
         },
     ],
     ids=["mid", "grid and own encoder"],

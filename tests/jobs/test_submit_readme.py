@@ -15,7 +15,7 @@ pytestmark = [pytest.mark.timeout(900), pytest.mark.release]
 FLAGS = {
     "preprocess": "--rgb.short-side-px 16",
     "train": f"{NETWORKS} --epochs 15 --batch-size 16 --blend.holdout-share 0.25",
-    "evaluate": "",
+    "evaluate": "--workers 1 --gpus-per-worker 0",
     "predict": "--device cpu",
 }
 
