@@ -5,6 +5,7 @@ from dataclasses import replace
 
 from torch import Tensor
 
+from gblend.config.overrides import callback
 from gblend.errors import InputError
 from gblend.training.hook_arguments import ForwardPass
 from gblend.training.step_hooks import StepHook, overriding
@@ -43,9 +44,9 @@ class HookLosses:
         """Return the loss of a forward pass with those of all hooks."""
         self._scale += forward.scale
         for index, hook in enumerate(self._hooks):
-            if (added := _checked(hook.after_forward(forward), hook, "after_forward")) is not None:
+            if (added := _loss_of(hook, "after_forward", forward)) is not None:
                 loss = loss + added * forward.scale
-            added = _checked(hook.before_backward(forward.losses, is_last=is_last), hook, "before_backward")
+            added = _loss_of(hook, "before_backward", forward.losses, is_last=is_last)
             if added is not None:
                 is_for_step = is_last and index not in self._with_earlier_loss
                 loss = loss + added * (self._scale if is_for_step else forward.scale)
@@ -53,8 +54,9 @@ class HookLosses:
         return loss
 
 
-def _checked(loss: object, hook: StepHook, method: str) -> Tensor | None:
+def _loss_of(hook: StepHook, method: str, argument: object, **keywords: object) -> Tensor | None:
     """Return the loss of a hook; None if it is a plain number or nothing, which has no gradient."""
+    loss = callback(hook, StepHook, method)(argument, **keywords)
     if not isinstance(loss, Tensor):
         return None
     if loss.numel() != 1:

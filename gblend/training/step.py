@@ -114,7 +114,8 @@ def train_step(
         for hook in learner.hooks:
             if overriding([hook], "before_step"):
                 hook.before_step(step)
-            hook.before_forward(learner.model, batch)
+            if overriding([hook], "before_forward"):
+                hook.before_forward(learner.model, batch)
         terms += _accumulate_gradients(
             active, step, masks, counts, config=config, class_weights=class_weights, tasks=tasks
         )
@@ -178,7 +179,8 @@ def _update(active: ActiveLearner, batch: Batch, limit: float | None) -> Tensor 
     for hook in learner.hooks:
         if isinstance(hook, torch.nn.Module) and distributed.world_size() > 1:
             distributed.average_gradients(parameters_outside(hook, learner.model))
-        hook.after_backward(learner.model, batch, active.noise)
+        if overriding([hook], "after_backward"):
+            hook.after_backward(learner.model, batch, active.noise)
     if limit is not None:
         trained = [parameter for group in learner.optimizer.param_groups for parameter in group["params"]]
         clipped_by = torch.nn.utils.clip_grad_norm_(trained, limit) / limit

@@ -71,8 +71,16 @@ def overriding(hooks: Iterable[StepHook], name: str) -> list[StepHook]:
 def check_hook(hook: StepHook) -> None:
     """Raise `InputError` for a callback that gblend cannot call."""
     for name in CALLBACKS:
-        original = getattr(StepHook, name)
-        if getattr(type(hook), name) is not original and not overrides(hook, StepHook, name):
-            expected = ", ".join(inspect.signature(original).parameters)
+        if _is_mistake(hook, name):
+            expected = ", ".join(inspect.signature(getattr(StepHook, name)).parameters)
             raise InputError(f"{type(hook).__name__}.{name} must take the arguments ({expected}); {IF_HELPER}")
     check_overrides(hook, StepHook)
+
+
+def _is_mistake(hook: StepHook, name: str) -> bool:
+    value = getattr(hook, name)
+    if inspect.ismethod(value):
+        return value.__func__ is not getattr(StepHook, name) and not overrides(hook, StepHook, name)
+    # None switches a callback off, and a hook's own settings may have any name.
+    is_setting = name in vars(hook) or name in getattr(hook, "__dataclass_fields__", {})
+    return not (callable(value) or value is None or is_setting)

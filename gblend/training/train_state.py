@@ -81,7 +81,7 @@ class Learner:
     def weights_after_hooks(self) -> Mapping[str, float | Tensor]:
         """Return the loss weights of the next forward pass, after all hooks."""
         weights: Mapping[str, Any] = self.weights
-        for hook in self.hooks:
+        for hook in overriding(self.hooks, "loss_weights"):
             weights = hook.loss_weights(weights)
             if not self.weights.keys() <= weights.keys():
                 raise InputError(

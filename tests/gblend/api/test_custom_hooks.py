@@ -254,6 +254,7 @@ def test_solve_draws_by_the_seed(data, lab):
     [
         ("def after_backwards(self, *_): ...", "never calls Hook.after_backwards; rename it to after_backward"),
         ("def after_forward(self, model, batch): ...", r"after_forward must take the arguments \(self, forward\)"),
+        ("loss_weights = {'a': 1.0}", r"loss_weights must take the arguments \(self, weights\)"),
         ("def before_fusion(self, f): f.features", "must return a dictionary with the features of a, b; got NoneType"),
         ("def after_forward(self, f): return f.logits['a'][:, 0]", r"mean loss of the clips; got shape \(20,\)"),
         ("def loss_weights(self, w): return {'a': 1.0}", "a weight for each of a, b, fused; got a"),
@@ -297,6 +298,25 @@ def test_a_wrong_signature_is_refused_beside_right_ones(data, lab):
         """)
     with pytest.raises(gb.InputError, match=r"before_epoch must take the arguments \(self, epoch\); if it is a helper"):
         gb.fit(data, CONFIG, out="run", method=method, compute=HERE)
+
+
+def test_settings_and_none_under_the_names_of_callbacks_are_not_called(data, lab, tmp_path):
+    hooks = """
+        from dataclasses import make_dataclass
+        from gblend.training.step_hooks import CALLBACKS
+        class Attributes(gb.StepHook):
+            def __init__(self, value):
+                vars(self).update(dict.fromkeys(CALLBACKS, value))
+        Fields = make_dataclass("Fields", [(name, int, 3) for name in CALLBACKS], bases=(gb.StepHook,), slots=True)
+        class Loss(gb.StepHook):
+            def after_forward(self, forward): return forward.logits["a"].square().mean()
+        class Off(Loss):
+            after_forward = None
+        """
+    method = lab(hooks, method=METHOD.replace("Hook()", "Attributes(None), Attributes(True), Fields(), Off()"))
+    gb.fit(data, CONFIG, out="run", method=method, compute=HERE)
+    gb.fit(data, CONFIG, out="plain", method="equal", compute=HERE)
+    assert_same_parameters(tmp_path / "run", tmp_path / "plain")
 
 
 def test_a_method_may_have_a_helper_with_nearly_the_name_of_a_callback(data, lab):
