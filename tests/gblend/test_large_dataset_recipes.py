@@ -66,7 +66,7 @@ def test_a_recipe_is_that_of_the_paper_with_the_flags_of_its_guide(name, flags, 
     assert "online" not in default_methods(("rgb", "logmel"), taken["config"])
 
 
-@pytest.mark.slow
+@pytest.mark.release
 def test_five_passes_train_to_the_bits_of_as_many_steps(data, tmp_path):
     assert train("kinetics-r3d50", data, tmp_path / "passes", "--min-epoch-steps 3") == 0
     former = "--method online --modalities rgb logmel --min-epoch-steps 10"

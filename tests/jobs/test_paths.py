@@ -12,6 +12,7 @@ from tests.support.noisy_dataset import CONFIG, write_noisy
 from tests.support.shards import write_done
 
 
+@pytest.mark.release
 @pytest.mark.report
 def test_a_run_on_s3_is_found_again_whether_urls_end_with_a_slash_or_not(s3_client, s3_bucket, tmp_path: Path, capsys):
     local = Path(write_noisy(tmp_path / "data"))

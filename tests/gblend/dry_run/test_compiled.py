@@ -87,7 +87,7 @@ def test_a_wrong_loss_costs_one_line(data, tmp_path, compiler, factor, cause):
     assert "--compile" not in str(estimate)
 
 
-@pytest.mark.slow
+@pytest.mark.release
 def test_so_does_a_crash_of_the_worker(data, tmp_path, monkeypatch, as_on_a_gpu, lines):
     script = tmp_path / "g++"
     script.write_text("#!/bin/sh\nkill -SEGV $PPID\n")

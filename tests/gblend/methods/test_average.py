@@ -57,7 +57,7 @@ def test_a_refit_learns_from_val_and_never_from_test(tmp_path):
     assert_same_parameters(tmp_path / "run", tmp_path / "same")
 
 
-@pytest.mark.slow
+@pytest.mark.release
 def test_it_learns_several_tasks_and_labels_and_is_exported(tmp_path):
     labels = {
         "label.kind": CLASSES,

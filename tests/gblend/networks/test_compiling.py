@@ -81,7 +81,7 @@ def test_a_run_compiles_one_graph_for_each_trunk_before_its_first_step(tmp_path,
     assert [line.split()[0] for line in lines if "compil" in line] == ["compiling", "compiled"]
 
 
-@pytest.mark.slow
+@pytest.mark.release
 @pytest.mark.parametrize(("clips", "absent"), [(31, []), (32, [0])])
 def test_batches_on_both_sides_of_16_clips_are_compiled_before_the_first_step(clips, absent):
     config = tiny_config(batch_size=16, missing="zero" if absent else "drop")
@@ -108,7 +108,7 @@ def test_the_graph_for_empty_waveforms_serves_real_ones():
         assert len(graphs) == 1
 
 
-@pytest.mark.slow
+@pytest.mark.release
 @pytest.mark.filterwarnings("ignore:.*weight_norm.*:FutureWarning")
 def test_a_model_that_cannot_be_copied_is_compiled_by_its_first_step(tmp_path):
     encoders = {"model.encoders.rgb": f"{__name__}:WeightNormed", "model.encoders.logmel": f"{__name__}:Small"}
@@ -181,9 +181,8 @@ def test_a_missing_compiler_is_named(tmp_path, monkeypatch):
     assert missing_tool(torch.device("cuda")) in ("a C compiler (my-cc)", "the Python package triton")
 
 
-@pytest.mark.parametrize(
-    "workers", [pytest.param(1, marks=pytest.mark.slow), pytest.param(2, marks=pytest.mark.release)]
-)
+@pytest.mark.release
+@pytest.mark.parametrize("workers", [1, 2])
 def test_without_a_compiler_one_line_has_the_remedy_and_the_run_resumes_with_it(tmp_path, workers):
     data = write_noisy(tmp_path / "data")
     (tmp_path / "config.json").write_text(json.dumps(NOISY_CONFIG.to_json()))

@@ -186,6 +186,7 @@ def two_histories(heads):
     ]
 
 
+@pytest.mark.release
 def test_the_report_of_two_tasks_has_tables_and_panels_of_each(tmp_path):
     unseen = replace(two_tasks("offline", 0, 0.6, 0.4, 0.3), untrained_classes={"noun": 12, "verb": 1})
     runs = written(tmp_path, [*RUNS, unseen])

@@ -50,8 +50,8 @@ def videos(tmp_path_factory):
     [
         ("equal", {}, 2),
         ("equal", {"patience": 1}, 1),
-        ("early-stop", {}, 2),
-        ("tracked", {"blend.refit_epochs": 1, "blend.first_epochs": 1}, 2),
+        pytest.param("early-stop", {}, 2, marks=pytest.mark.release),
+        pytest.param("tracked", {"blend.refit_epochs": 1, "blend.first_epochs": 1}, 2, marks=pytest.mark.release),
     ],
 )
 def test_a_run_that_training_spoils_ends_with_the_model_of_epoch_0(vectors, tmp_path, method, settings, epochs):

@@ -52,7 +52,11 @@ def trained_parameters(changes, modality="flow"):
 
 @pytest.mark.parametrize(
     "flags",
-    ["", "--model.encoders.flow timm:./image-model", "--model.visual-weights on-frames --model.encoders.last-blocks 1"],
+    [
+        "",
+        pytest.param("--model.encoders.flow timm:./image-model", marks=pytest.mark.release),
+        pytest.param("--model.visual-weights on-frames --model.encoders.last-blocks 1", marks=pytest.mark.release),
+    ],
     ids=["scratch", "image-model", "run-on-frames"],
 )
 def test_every_direction_is_learned(flags, tmp_path, capsys):

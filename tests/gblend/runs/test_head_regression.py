@@ -117,7 +117,7 @@ def run_online(directory, config=ONLINE, **options):
     runner.run(RunSpec(method="online", seed=0), str(directory))
 
 
-@pytest.mark.slow
+@pytest.mark.release
 def test_probes_start_from_the_fitted_heads_and_a_stopped_run_is_not_fitted_again(tmp_path):
     run_online(tmp_path / "whole")
     assert history_of(tmp_path / "whole")[0].heldout["rgb"].value == 1

@@ -116,7 +116,7 @@ def train_until_killed(data, out, kill_after):
         train(data, out, "online", PROBES)
 
 
-@pytest.mark.parametrize("workers", [1, 2])
+@pytest.mark.parametrize("workers", [1, pytest.param(2, marks=pytest.mark.release)])
 def test_a_run_that_is_killed_between_rare_saves_ends_with_the_same_bits(data, tmp_path, workers):
     def run(name, kill_after=None):
         return run_on_workers(workers, train_until_killed, data, tmp_path / name, kill_after)

@@ -67,6 +67,7 @@ def test_spread_probes_keep_the_global_random_state(tmp_path):
     assert torch.equal(torch.get_rng_state(), before)
 
 
+@pytest.mark.release
 def test_stopped_run_may_resume_with_another_kind_of_probes(tmp_path, shared):
     """The run stops at every kind of moment: while probes train, after some of them, and between two of them."""
     probes = itertools.cycle(PROBES)

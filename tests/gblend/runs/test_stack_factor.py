@@ -98,6 +98,7 @@ def test_each_task_has_its_factor_also_with_very_confident_heads(predict, tmp_pa
         np.testing.assert_allclose(outputs[f"{task}/stack"], expected, atol=1e-4)
 
 
+@pytest.mark.release
 @pytest.mark.parametrize(("version", "is_damped"), [(9, False), (10, True)])
 def test_runs_that_join_a_comparison_get_its_rule_also_for_their_epochs(data, tmp_path, version, is_damped):
     config = CONFIG.with_settings({"patience": 1})

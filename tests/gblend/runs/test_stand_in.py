@@ -184,6 +184,7 @@ def test_a_video_without_audio_gets_the_head_of_rgb_or_else_a_note(videos, tmp_p
     assert "hardly been trained without waveform" in predictions["naive"].note
 
 
+@pytest.mark.release
 def test_stored_predictions_are_not_kept_for_the_same_weights_with_another_stand_in(videos, tmp_path):
     path = write_media(tmp_path / "silent.mkv", pts_s=steady(0.4), image=lambda _: image(RED))
     config = both_encoders(tmp_path, "siglip")

@@ -107,7 +107,7 @@ def test_only_a_gpu_that_keeps_waiting_gets_advice_once(fractions, gpu_memory_by
     assert ["30 % of the time" in line and "--loader-processes 6" in line for line in lines] == [True] * warnings
 
 
-@pytest.mark.slow
+@pytest.mark.release
 def test_the_report_has_the_steps_of_a_run_before_and_after_its_end(data, tmp_path):
     def page(directory):
         assert main(["report", str(directory), "--out", str(tmp_path / "page.html")]) == 0

@@ -46,7 +46,7 @@ def test_a_scheduler_points_to_a_tuner():
         refuse_tune_objects(search="random", scheduler=tune.schedulers.ASHAScheduler())
 
 
-@pytest.mark.slow
+@pytest.mark.release
 @pytest.mark.in_process
 def test_such_a_search_resumes_unless_a_domain_has_changed(tmp_path, monkeypatch):
     train_trials_here(monkeypatch)

@@ -187,7 +187,7 @@ def test_runs_of_one_worker_give_the_same_bits_on_a_cluster_after_a_kill(data, a
     assert_same_runs(tmp_path, alone)
 
 
-@pytest.mark.slow
+@pytest.mark.release
 def test_runs_whose_clips_ray_data_reads_give_the_same_bits_as_without_ray(data, alone, tmp_path, ray_session):
     """One run reads a single modality, and the other one reads all clips, also for probes."""
     compute = ComputeConfig(ingest="ray")
