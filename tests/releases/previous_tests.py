@@ -18,7 +18,7 @@ from pathlib import Path
 
 from tests.support.paths import ROOT
 
-PREVIOUS_RELEASE = "058d73c"
+PREVIOUS_RELEASE = "f7d4264"
 
 PACKAGES = ("gblend", "jobs", "pipelines", "schemas")
 

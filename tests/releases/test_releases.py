@@ -35,12 +35,13 @@ FORMATS = {
     "ebf606a": 10,
     "5c4a36a": 10,
     "058d73c": 10,
+    "f7d4264": 10,
 }
 OLDEST, *BETWEEN, NEWEST = FORMATS
 CHANGED_DEFAULTS = json.loads((ROOT / "tests/changed_defaults.json").read_text())
 
 REMOVED_FLAGS = set()
-REMOVED_NAMES = {"gblend.TrainConfig.basis"}
+REMOVED_NAMES = set()
 """What the newest release documents, and the changelog has an upgrade step for. Each release empties both."""
 
 flags_today = functools.cache(interface.flags)
