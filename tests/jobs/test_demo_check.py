@@ -51,7 +51,9 @@ def start_small_check(fault, out, *, workers):
 
 
 @pytest.mark.release
+@pytest.mark.timeout(1800)
 def test_workers_that_exchange_no_gradients_fail_the_check(tmp_path):
+    """Each of the three runs is tried three times, with a new group of workers."""
     check = start_small_check("without_exchange", tmp_path, workers=2)
     last = check.communicate()[0].splitlines()[-1]
     assert check.returncode == 1

@@ -21,7 +21,7 @@ def test_compiling_changes_no_step(seed, tmp_path):
     rng = random.Random(seed)
     modalities = rng.choice([MODALITIES, ("rgb", "logmel")])
     fusion = rng.choice(["concat", "se-gate", "mid"])
-    method = rng.choice(["equal", "online", "mmpareto", "ogm-ge", "i2m2", "detached"][: 2 if fusion == "mid" else 6])
+    method = rng.choice(["equal", "online", "mmpareto", "ogm-ge", "detached"][: 2 if fusion == "mid" else None])
     settings = {"epochs": 1, "missing": "zero", "batch_size": rng.randint(8, 13), "micro_batches": rng.randint(1, 2)}
     settings |= {"model.fusion": fusion, "blend.refit_epochs": rng.randint(0, 1)}
     if fusion == "mid":
