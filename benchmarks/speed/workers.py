@@ -38,7 +38,7 @@ from gblend.recipes import small_cpu
 from gblend.runs import source_run
 from gblend.runs.finished_runs import read_run
 from gblend.runs.runner import Runner
-from gblend.training import forward_pass, loop
+from gblend.training import forward_pass, loop, precise_bn
 
 Norm = Literal["local", "sync"]
 
@@ -80,6 +80,7 @@ def set_precision(dtype: torch.dtype) -> None:
     source_run.make_model = lambda *args, **options: make_model(*args, **options).to(dtype)
     loop.to_inputs = cast(loop.to_inputs)
     forward_pass.to_inputs = cast(forward_pass.to_inputs)
+    precise_bn.to_inputs = cast(precise_bn.to_inputs)
 
 
 def run_worker(rank: int, world: int, data: str, config: TrainConfig, dtype: torch.dtype, folder: str) -> None:
@@ -110,7 +111,7 @@ def run_on_workers(world: int, data: str, config: TrainConfig, dtype: torch.dtyp
 def main() -> int:
     parser = argparse.ArgumentParser(description=(__doc__ or "").splitlines()[0])
     parser.add_argument("--workers", type=int, nargs="+", default=[1, 2, 4])
-    parser.add_argument("--clips", type=int, default=160, help="number of training clips, including V")
+    parser.add_argument("--clips", type=int, default=160, help="number of training clips, including the holdout set")
     parser.add_argument("--epochs", type=int, default=3)
     parser.add_argument("--check", action="store_true", help="exit with 1 if losses differ by more than rounding")
     args = parser.parse_args()
