@@ -13,8 +13,7 @@ Pairs of frames become lossless videos, which ``preprocess`` stores with the def
 The time is that of a field of 4:3 frames, with its quantisation. RAFT is measured if its weights can be loaded.
 
 The default must keep 75 % of the motion. At 128 px, it may have 1.2 times the error of TV-L1, in a twentieth of the
-time, and 0.3 px in still frames. For the table in docs/benchmarks.md, the other core was busy, except for the rows of
-Farnebäck, which are from a separate run.
+time, and 0.3 px in still frames.
 """
 
 import argparse

@@ -11,8 +11,8 @@ has the size of a clip, and what JPEG does to its flow (`benchmarks.speed.stored
 
 The table in docs/benchmarks.md is from nine videos of 240 to 360 px, cut to 10 s: the samples of MMAction2 (3), decord
 (1), Synchformer (3) and video_features (2). The other readers crop before they resize, as gblend does. A loader writes
-each window into shared memory, and the worker copies the batch once, into pinned memory. Of the 9.0 ms for a window
-from a disk, decoding takes 5.1.
+each window into shared memory, and the worker copies the batch once, into pinned memory. Decoding takes three
+fifths of the time for a window from a disk.
 """
 
 import importlib.util
