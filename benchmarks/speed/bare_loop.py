@@ -40,6 +40,7 @@ class Loop:
         self.stored: Counter[str] = Counter()
         self._dis: Any = cv2.DISOpticalFlow.create(cv2.DISOPTICAL_FLOW_PRESET_ULTRAFAST)
         self._dis.setFinestScale(0)
+        self._dis.setPatchStride(5)
         self._power = torchaudio.transforms.Spectrogram(
             n_fft=WINDOW, hop_length=HOP, power=2.0, center=True, pad_mode="constant"
         )
