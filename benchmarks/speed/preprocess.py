@@ -12,13 +12,11 @@ table has it in a separate column, beside the CPU time of the whole run.
 The speed of a core depends on the other programs on the machine. So the job and the plain loop run in turns, each run
 of the job is compared with the loops before and after it, and the median of these ratios counts.
 
-Single runs vary greatly, so the figures here and in docs/benchmarks.md are medians of three runs. On an AMD EPYC and
-with ``--flow.preset fast``, the job has 0.99 times the clips per CPU second of a plain loop with the same decoding,
-flow and log-mel.
+Single runs vary greatly, so the figures in docs/benchmarks.md are medians of three runs.
 
-Other tools (``--only speed``) write no shards or ledger, and make no checks. On an AMD EPYC and with ``--flow.preset
-fast``, ffmpeg with flow and log-mel in Python takes 1.5 times gblend's CPU time. With neither flow nor audio,
-``ray.data.read_videos`` takes 1.2 times the CPU time of gblend's whole job, and TorchCodec 0.5 times.
+Other tools (``--only speed``) write no shards or ledger, and make no checks. On an AMD EPYC, ffmpeg with flow
+and log-mel in Python takes 1.4 times gblend's CPU time. With neither flow nor audio, ``ray.data.read_videos`` takes 1.2
+times the CPU time of gblend's whole job with ``--flow.preset fast``, and TorchCodec 0.5 times.
 """
 
 import argparse

@@ -7,9 +7,7 @@ and datasets lie in an S3 server on loopback, which adds latency and counts requ
 ``online`` with its probes. Memory is the peak of the largest process. The time in metrics is sampled by py-spy, which
 comes with Ray: it is that in `gblend.scoring`, which also combines the heads and fits the stack.
 
-Scoring takes 13 % of `train` for AudioSet, and may take 20 %. For the table in docs/benchmarks.md, ``--only audioset``
-ran beside ``--only kinetics epic`` for the first half of its time. That raises CPU times, and may lower AudioSet's
-factors from `train` on.
+Scoring takes 11 % of `train` for AudioSet, and may take 20 %.
 """
 
 import argparse
