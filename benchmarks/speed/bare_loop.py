@@ -38,6 +38,7 @@ class Loop:
     def __init__(self) -> None:
         self.spent_s: defaultdict[str, float] = defaultdict(float)
         self.stored: Counter[str] = Counter()
+        # The parameters of gblend's default preset, `auto`, which is none of OpenCV's.
         self._dis: Any = cv2.DISOpticalFlow.create(cv2.DISOPTICAL_FLOW_PRESET_ULTRAFAST)
         self._dis.setFinestScale(0)
         self._dis.setPatchStride(5)

@@ -191,7 +191,7 @@ def compare(data_path: str, modalities: tuple[str, ...], *, epochs: int, repeats
 
 def main() -> int:
     parser = argparse.ArgumentParser(description=(__doc__ or "").splitlines()[0])
-    parser.add_argument("--clips", type=int, default=200, help="number of training clips, including V")
+    parser.add_argument("--clips", type=int, default=200, help="number of training clips, including the holdout set")
     parser.add_argument("--epochs", type=int, default=2, help="number of epochs of the super-epoch")
     parser.add_argument("--repeats", type=int, default=3)
     parser.add_argument("--check", action="store_true", help="exit with 1 if a limit is exceeded")
