@@ -33,6 +33,7 @@ def evaluate(
     crops: Crops = "centre",
     missing: Literal["auto", "drop", "zero"] = "auto",
     without: tuple[str, ...] = (),
+    predict_by: Literal["fused", "best-head", "mean", "stack"] | None = None,
     over_time: EventsFlag = False,
     annotations: str = "",
     videos: str = "",
@@ -74,6 +75,8 @@ def evaluate(
         missing: Clips that lack a modality: drop leaves them out; with zero, each head is scored on the clips that it
             can predict. auto does what training did, but keeps them if no clip has all modalities.
         without: Modalities to hide from the model, as if every clip lacked them.
+        predict_by: Main predictor of models with several heads, whose predictions are saved for every clip. Default:
+            that of the run, which stays as it is.
         over_time: Score events in whole videos instead of clips: average precision, and the share of right seconds.
         annotations: For --events, the events: the table that `gblend manifest events` writes beside the manifest, or
             any other file that this job reads.
@@ -114,6 +117,7 @@ def evaluate(
             crops=crops,
             missing=missing,
             without=without,
+            predict_by=predict_by,
             workers=workers,
             cpus_per_worker=cpus_per_worker,
             loader_processes=loader_processes,
@@ -181,6 +185,7 @@ def evaluate(
             without=without,
             compute=compute,
             precision=precision,
+            predict_by=predict_by,
             **of_files,
         )
         if not isinstance(comparison, gblend.Comparison):
@@ -199,6 +204,7 @@ def evaluate(
         out=out,
         compute=compute,
         precision=precision,
+        predict_by=predict_by,
         images=images,
         **of_files,
     )

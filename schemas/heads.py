@@ -73,6 +73,15 @@ def heads_by_task(heads: Iterable[str]) -> dict[str, tuple[str, ...]]:
     return {key: tuple(names) for key, names in groups.items()}
 
 
+def task_names(heads: Iterable[str]) -> tuple[str, ...]:
+    """Return the names of the tasks of some heads; none if there is only one.
+
+    >>> task_names(["verb/rgb", "verb/fused", "noun/rgb"]), task_names(["rgb"])
+    (('verb', 'noun'), ())
+    """
+    return tuple(task for task in heads_by_task(heads) if task)
+
+
 def branches_of(heads: Iterable[str]) -> tuple[str, ...]:
     """Return the branches of some heads, each once.
 

@@ -274,6 +274,9 @@ class RunResult:
     without: dict[str, dict[str, dict[str, HeadScore]]] = field(default_factory=dict)
     """Per modality, the scores with that modality hidden: on the same splits, by each predictor that still predicts.
     Empty for a model that reads a single modality."""
+    exposure: dict[str, dict[str, int]] = field(default_factory=dict)
+    """Per split and head or predictor, how many clips of its score the run or a source has trained on. ``holdout`` has
+    those of V. A split is left out if that is unknown, as up to 0.17.0."""
     fold: str = ""
     """Fold that is the test split, as "COLUMN=VALUE"; empty if the dataset decides the splits."""
     notes: tuple[str, ...] = ()

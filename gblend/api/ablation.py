@@ -19,14 +19,12 @@ from gblend.api.evaluation import (
 from gblend.api.settings.gpus import require_device
 from gblend.api.tabular import Tabular
 from gblend.config import ComputeConfig
-from gblend.data.choose_window import Views
 from gblend.data.clip_index import read_index
 from gblend.errors import InputError
 from gblend.results.ablation import Ablation, AblationResult, compare_ablated
 from gblend.results.comparison import ComparisonResult
 from gblend.results.export import flat_table, write_csv
-from gblend.results.views import fits_run
-from gblend.runs.evaluation_files import DIRECTORY, evaluation_path, read_evaluation
+from gblend.runs.evaluation_files import DIRECTORY, evaluation_path
 from gblend.runs.finished_runs import FinishedRun, read_run
 from gblend.runs.identity.dataset_location import find_dataset, modalities_of_run
 from gblend.runs.noisy_weights import noise_rule_notes
@@ -53,7 +51,7 @@ class ComparisonEvaluation(Tabular):
     @cached_property
     def table(self) -> pa.Table:
         """A row per method, with the columns of `Comparison.table`. Those of the other split are empty."""
-        return flat_table(self._result.tables[0], self._result.runs)
+        return flat_table(self._result.tables, self._result.runs)
 
     def to_arrow(self) -> pa.Table:
         """Return `table`."""
@@ -81,12 +79,13 @@ def evaluate_ablation(
     baseline: str,
     precision: Precision,
     compute: ComputeConfig | None,
+    predict_by: str | None,
 ) -> ComparisonEvaluation:
     """Score every run that can predict, and write the table into ``evaluation/`` of the directory ``out``.
 
     The clips are ``files``, or those of the dataset ``data``, or else of the runs' own.
     """
-    runs = [read_run(run.directory) for run in comparison.runs]  # With the names and predictors of their own.
+    runs = [read_run(run.directory, predict_by) for run in comparison.runs]  # With the names of their own.
     members = ensembles_among(runs)
     read = {run.directory: _modalities(run, data) for run in runs if run.directory not in members}
     known = dict.fromkeys(name for names in read.values() for name in names)
@@ -109,16 +108,19 @@ def evaluate_ablation(
     path = f"{out}/{DIRECTORY}/table-{path_in(out).rpartition('/')[2]}"
     require_writable_file(path)
     if files is None:
-        _score_dataset(
-            runs, ablation, data, read=read, paths=paths, members=members, precision=precision, compute=compute
+        task = EvaluationTask(
+            run="", data=data, split=ablation.split, views=ablation.views, precision=precision, predict_by=predict_by
         )
-        groups = _groups_of(data or find_dataset(runs[0].directory, runs[0].config))
+        _score_dataset(
+            runs, replace(task, without=ablation.without), read=read, paths=paths, members=members, compute=compute
+        )
+        groups = groups_of(runs[0], data)
     else:
         from gblend.api.file_scores import file_scorer  # Not at the top, so that other jobs start sooner.
 
         device = device_for_files(compute, missing="auto", without=ablation.without)
         require_device(device, may_be_remote=False)
-        score = file_scorer(files, runs, ablation, device=device, precision=precision)
+        score = file_scorer(files, runs, ablation, device=device, precision=precision, predict_by=predict_by)
         evaluate_each(runs, score, paths=paths, members=members)
         groups = dict(zip(*(files.manifest.table[key].to_pylist() for key in ("clip_id", "group")), strict=True))
 
@@ -134,40 +136,21 @@ def evaluate_ablation(
     return evaluation
 
 
-def table_beside(comparison: ComparisonResult, *, split: str, views: Views, data: str) -> AblationResult | None:
-    """Return the table of an evaluation of all runs on their dataset, unless the verdict has it or no clip a label.
-
-    The verdict may be on test, on more windows, or on the labels that the runs had before a correction.
-    """
-    table, runs = comparison.table, comparison.runs
-    files = {run.directory: evaluation_path(run.directory, split, views) for run in runs}
-    evaluations = [*map(read_evaluation, files.values())]
-    has_protocol = table.split == split and table.windows.get(split, views) == views
-    if not any(each.clips for each in evaluations) or (has_protocol and all(map(fits_run, runs, evaluations))):
-        return None
-    groups = _groups_of(data or find_dataset(runs[0].directory, runs[0].config))
-    asked = Ablation(split=split, views=views, without=(), data="")
-    return compare_ablated(runs, asked, files=files, groups=groups, baseline=table.baseline, notes=())
-
-
 def _score_dataset(
     runs: Sequence[FinishedRun],
-    ablation: Ablation,
-    data: str,
+    task: EvaluationTask,
     *,
     read: Mapping[str, Sequence[str]],
     paths: Mapping[str, str],
     members: Mapping[str, Mapping[str, str]],
-    precision: Precision,
     compute: ComputeConfig | None,
 ) -> None:
     """``read`` has the modalities of each model, by run directory."""
     resources = resources_by_dataset(compute)
-    task = EvaluationTask(run="", data=data, split=ablation.split, views=ablation.views, precision=precision)
     with closing(Evaluator()) as evaluator:
 
         def score(run: FinishedRun, out: str) -> None:
-            without = tuple(name for name in ablation.without if name in read[run.directory])
+            without = tuple(name for name in task.without if name in read[run.directory])
             evaluate_dataset(run, replace(task, run=run.directory, without=without), resources, evaluator, out=out)
 
         evaluate_each(runs, score, paths=paths, members=members)
@@ -184,8 +167,9 @@ def _modalities(run: FinishedRun, data: str) -> tuple[str, ...]:
     return modalities_of_run(run.directory, run.config, info)
 
 
-def _groups_of(data: str) -> dict[str, str]:
-    """Return the group of every clip of a dataset, by id. The folds of runs cross its splits."""
+def groups_of(run: FinishedRun, data: str) -> dict[str, str]:
+    """Return the group of every clip of a dataset, or else of the run's, by id. The folds of runs cross its splits."""
+    data = data or find_dataset(run.directory, run.config)
     info = read_dataset_info(data)
     indexes = [read_index(data, info, split, ()) for split in info.splits]
     return {clip: group for index in indexes for clip, group in zip(index.clip_ids, index.groups, strict=True)}

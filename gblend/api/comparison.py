@@ -4,13 +4,14 @@ import html
 import logging
 import os
 from collections.abc import Callable, Sequence
+from dataclasses import replace
 from functools import cached_property, partial
 from typing import TYPE_CHECKING, Any, Literal
 
 import pyarrow as pa
 
-from gblend.api.ablation import ComparisonEvaluation, evaluate_ablation, table_beside
-from gblend.api.evaluation import are_labelled_files, evaluate_runs, refuse_file_options
+from gblend.api.ablation import ComparisonEvaluation, evaluate_ablation, groups_of
+from gblend.api.evaluation import are_labelled_files, evaluate_runs, refuse_file_options, require_predictor
 from gblend.api.prediction_inputs import media_root
 from gblend.api.run import Run
 from gblend.api.tabular import Tabular
@@ -20,14 +21,16 @@ from gblend.defaults import VIEWS
 from gblend.errors import InputError
 from gblend.report.defaults import CLIPS_PER_SPLIT, TITLE
 from gblend.report.freshness import update_report
-from gblend.results.ablation import Ablation, AblationResult
+from gblend.results.ablation import Ablation, AblationResult, compare_ablated
 from gblend.results.comparison import ComparisonResult, compare_runs
 from gblend.results.export import CSV_FILE, flat_table, write_csv
-from gblend.results.table_columns import table_cells
+from gblend.results.table_columns import clips_caption, scored_splits, table_cells
+from gblend.results.text_format import capitalize
 from gblend.runs.finished_runs import FinishedRun, begun_runs, read_run
 from gblend.runs.identity.dataset_location import is_dataset_of
 from gblend.schemas.checks import require_one_of
 from gblend.schemas.run import FIGURE_FILE, REPORT_FILE, TABLE_FILE
+from gblend.scoring.compared_by import predicting_by
 from gblend.storage.documents import read_optional, write_json, write_text
 from gblend.storage.outputs import require_writable_file
 from gblend.storage.paths import PathLike, absolute, require_suffix
@@ -94,8 +97,11 @@ class Comparison(Tabular):
         the fused or only head, and ``difference`` is that of this head to the ``baseline``, ± ``difference_95``.
         ``parameters`` counts those of a method's model, and ``val_windows`` and ``test_windows`` the windows of a clip.
         Columns such as ``test_top5`` have the other metrics, and ``test_central`` the score of one window.
+        ``test_clips`` counts the clips of a score, and ``test_trained_clips`` those that the model or its source has
+        trained on; if these are more than half, the score is left out. With several tasks, each has its own columns,
+        such as ``verb/test``.
         """
-        return flat_table(self._result.table, self._result.runs, self._result.views)
+        return flat_table(self._result.tables, self._result.runs, self._result.views)
 
     def to_arrow(self) -> pa.Table:
         """Return `table`."""
@@ -127,6 +133,7 @@ class Comparison(Tabular):
         follow_links: bool = False,
         frame_rate: float | None = None,
         precision: Precision = "fp32",
+        predict_by: str | None = None,
     ) -> "Comparison | ComparisonEvaluation":
         """Evaluate every run as `Run.evaluate` does, and return the comparison by these scores.
 
@@ -149,10 +156,13 @@ class Comparison(Tabular):
             follow_links: For files, follow links that lead out of their root.
             frame_rate: For files, the frames per second of folders of frames.
             precision: Precision of the models.
+            predict_by: Main predictor in the result and in the saved predictions, as for `Run.evaluate`.
         """
         require_precision(precision)
+        require_predictor(predict_by)
         require_one_of("split", split, ("val", "test"))
         windows, result = Views(windows_in_time=views, crops=crops), self._result
+        compared = tuple(replace(run, result=predicting_by(run.result, predict_by)) for run in result.runs)
         without = tuple(sorted({without} if isinstance(without, str) else set(without)))
         stored = read_stored_table(self.path).get("baseline", "")
         baseline = result.table.baseline or (stored if result.table.row(stored) else "")
@@ -168,13 +178,20 @@ class Comparison(Tabular):
             refuse_file_options(videos=videos, groups=groups, follow_links=follow_links, frame_rate=frame_rate)
             data = absolute(data) if data else ""
             other = "" if not data or all(is_dataset_of(r.directory, r.config, data) for r in result.runs) else data
+        ablation = Ablation(split=split, views=windows, without=without, data=other)
+        options: dict[str, Any] = {"data": data, "precision": precision, "compute": compute, "predict_by": predict_by}
         if without or other:
-            ablation = Ablation(split=split, views=windows, without=without, data=other)
-            options: dict[str, Any] = {"baseline": baseline, "precision": precision, "compute": compute}
-            return evaluate_ablation(result, ablation, out=self.path, data=data, files=files, **options)
-        runs = [read_run(run.directory) for run in result.runs]  # With the names and predictors of their own.
-        evaluate_runs(runs, data=data, split=split, views=windows, precision=precision, compute=compute)
-        evaluated = compare_runs(result.runs, data=data, baseline=baseline, search_notes=result.search_notes)
+            result = replace(result, runs=compared)
+            return evaluate_ablation(result, ablation, out=self.path, files=files, baseline=baseline, **options)
+        runs = [read_run(run.directory, predict_by) for run in compared]  # With the names of their own.
+        evaluate_runs(runs, split=split, views=windows, **options)
+        evaluated = compare_runs(
+            compared, data=data, baseline=baseline, search_notes=result.search_notes, asked=(split, windows)
+        )
+        asked = None
+        if beside := evaluated.beside:
+            by_id = groups_of(compared[0], data)
+            asked = compare_ablated(compared, ablation, files=beside, groups=by_id, baseline=baseline, notes=())
         return Comparison(
             evaluated,
             path=self.path,
@@ -182,7 +199,7 @@ class Comparison(Tabular):
             commands=self._commands,
             advise=partial(self._advise, data=data) if data else self._advise,
             unfinished=self.unfinished,
-            asked=table_beside(evaluated, split=split, views=windows, data=data),
+            asked=asked,
         )
 
     def save(self, out: PathLike) -> None:
@@ -261,12 +278,14 @@ class Comparison(Tabular):
         def row(tag: str, cells: Sequence[str]) -> str:
             return f"<tr>{''.join(f'<{tag}>{html.escape(cell)}</{tag}>' for cell in cells)}</tr>"
 
+        table = self._result.table
+        caption = f"{capitalize(table.metric_label)}. " * bool(table.tasks) + clips_caption(table, scored_splits(table))
         answers = self._result.advice.answers
         first = "<br>".join(map(html.escape, answers))
         reasons = map(html.escape, [*self.advice[len(answers) :], *self._result.notes])
         return (
             f'<p><b>{first}</b></p><div style="max-width: 32em">{self._figure()}</div>'
-            f"<table><thead>{row('th', titles)}</thead>"
+            f"<table><caption>{html.escape(caption)}</caption><thead>{row('th', titles)}</thead>"
             f"<tbody>{''.join(row('td', line) for line in lines)}</tbody></table>"
             f"<ul>{''.join(f'<li>{reason}</li>' for reason in reasons)}</ul>"
         )

@@ -14,6 +14,7 @@ from gblend.api.run import Run
 from gblend.errors import InputError
 from gblend.report.datasets_page import join_pages
 from gblend.report.page import Page
+from gblend.results.export import join_datasets
 from gblend.runs.identity.dataset_location import is_copy_of_dataset
 
 logger = logging.getLogger(__name__)
@@ -43,8 +44,7 @@ class DatasetComparisons(Comparison):
     @cached_property
     def table(self) -> pa.Table:
         """The rows of each dataset, whose path is in the column ``data``."""
-        tables = {data: part.table for data, part in self._parts.items()}
-        return pa.concat_tables(rows.append_column("data", pa.repeat(data, len(rows))) for data, rows in tables.items())
+        return join_datasets({data: part.table for data, part in self._parts.items()})
 
     def to_json(self) -> dict[str, Any]:
         """Return the contents of ``table.json`` for each dataset."""

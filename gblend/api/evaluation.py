@@ -19,6 +19,7 @@ from gblend.errors import InputError
 from gblend.methods import find_method
 from gblend.pipelines.media.root import MediaRoot
 from gblend.pipelines.settings import is_clip_table
+from gblend.results.score_label import TRAINED_CLIPS
 from gblend.results.text_format import aligned, decimal
 from gblend.runs.evaluation import evaluate_ensemble
 from gblend.runs.evaluation_files import SplitScores, clip_scores_path, evaluation_path
@@ -27,9 +28,10 @@ from gblend.runs.hidden_modalities import unscored_notes
 from gblend.runs.identity.dataset_location import find_dataset, is_dataset_of
 from gblend.runs.trained_network import ensemble_members
 from gblend.schemas import SPLITS
-from gblend.schemas.checks import require
+from gblend.schemas.checks import require, require_one_of
+from gblend.schemas.heads import FUSED
 from gblend.schemas.layout import CLIPS_FILE, DATASET_FILE, LEDGER_FILE
-from gblend.schemas.run import HeadScore
+from gblend.schemas.run import BEST_HEAD, MEAN, STACK, HeadScore
 from gblend.scoring.head_metrics import metric_text
 from gblend.storage.dataset_files import read_dataset_info
 from gblend.storage.documents import to_json, write_json
@@ -80,11 +82,12 @@ class Evaluation(Tabular):
     def __repr__(self) -> str:
         scores, saved = self._scores, f"\n\npredictions for every clip: {self.clips_path}"
         clips = scores.clips or scores.unlabelled_clips
+        table = score_table(self._by_name, scores.exposure)
         return (
             f"{scores.method} seed {scores.seed}: {clips} clips of {scores.split}, {scores.clips_per_video} "
             f"windows of each, {'three crops' if scores.crops == 'three' else 'centre crop'}"
             f"{''.join(f', without {name}' for name in scores.without)}; main predictor: {scores.predict_by}\n\n"
-            f"{score_table(self._by_name) if scores.clips else 'No clip has a label, so there are no scores.'}"
+            f"{table if scores.clips else 'No clip has a label, so there are no scores.'}"
             f"{saved if self.clips_path else ''}"
         )
 
@@ -97,6 +100,12 @@ class LabelledFiles:
     media: MediaRoot
     key: str
     """Tells these files and labels from others."""
+
+
+def require_predictor(predict_by: str | None) -> None:
+    """Raise `InputError` unless this is None, or a predictor that every model with several heads has."""
+    if predict_by is not None:
+        require_one_of("predict_by", predict_by, (FUSED, BEST_HEAD, MEAN, STACK))
 
 
 def are_labelled_files(data: Any) -> bool:
@@ -178,6 +187,7 @@ def evaluate_runs(
     views: Views,
     precision: Precision,
     compute: ComputeConfig | None,
+    predict_by: str | None,
 ) -> None:
     """Evaluate runs on their own dataset, one after another, and then join the predictions for their ensembles."""
     paths = {run.directory: evaluation_path(run.directory, split, views) for run in runs}
@@ -186,7 +196,7 @@ def evaluate_runs(
 
         def score(run: FinishedRun, out: str) -> None:
             task = EvaluationTask(run=run.directory, data=data, split=split, views=views, precision=precision)
-            evaluate_dataset(run, task, resources, evaluator, out=out)
+            evaluate_dataset(run, replace(task, predict_by=predict_by), resources, evaluator, out=out)
 
         evaluate_each(runs, score, paths=paths, members=members)
 
@@ -220,16 +230,18 @@ def evaluate_each(
             score(run, out)
 
 
-def score_table(scores: Mapping[str, HeadScore]) -> str:
-    """Format scores as text, with a line per head or predictor."""
+def score_table(scores: Mapping[str, HeadScore], exposure: Mapping[str, int]) -> str:
+    """Format scores as text, with a line per head or predictor. ``exposure`` is that of `SplitScores`."""
+    has_trained = any(exposure.values())
     metrics = list(dict.fromkeys(name for score in scores.values() for name in score.metrics))
-    titles = ["", *map(metric_text, metrics), "loss", "clips"]
+    titles = ["", *map(metric_text, metrics), "loss", "clips", *[TRAINED_CLIPS] * has_trained]
     lines = [
         [
             name,
             *(decimal(score.metrics[metric]) if metric in score.metrics else "" for metric in metrics),
             decimal(score.loss_nats),
             str(score.count),
+            *([str(exposure[name])] if has_trained else []),
         ]
         for name, score in scores.items()
     ]

@@ -52,7 +52,7 @@ from gblend.runs.fold_clips import FoldClips, clips_of_fold
 from gblend.runs.identity.leaks import FileLeaks, file_leaks
 from gblend.runs.identity.seen_clips import ScoredClips, label_texts, tensor_keys
 from gblend.runs.identity.youtube_origins import segment_origins
-from gblend.runs.model_notes import notes_on_model
+from gblend.runs.model_notes import notes_on_predictions
 from gblend.runs.trained_network import TrainedNetwork
 from gblend.schemas import SPLITS, Task
 from gblend.schemas.features import FeatureSpec, RgbSpec, WaveformSpec, fingerprint_of
@@ -184,7 +184,7 @@ class PredictedFiles:
         """Notes on the model, and on damaged clips."""
         trained = self.trained
         notes = [*filter(None, [trained.result.unfinished]), *trained.precision_notes]
-        notes += notes_on_model([read_run(trained.directory)], scored=[trained.result])
+        notes += notes_on_predictions(read_run(trained.directory), trained.result)
         if damaged := [each.file for each in self.predictions if "damaged" in each.note_kinds]:
             notes.append(
                 f"{len(damaged)} clips are damaged, and only their readable part is scored: {shorten(damaged)}"

@@ -2,6 +2,7 @@
 
 from collections.abc import Callable, Sequence
 from contextlib import closing
+from dataclasses import replace
 from typing import Literal
 
 from gblend.api.evaluation import LabelledFiles
@@ -13,10 +14,12 @@ from gblend.inference.loaded_model import LoadedModel
 from gblend.results.ablation import Ablation
 from gblend.runs.evaluation import main_predictions
 from gblend.runs.evaluation_files import SplitScores, clip_scores_path
+from gblend.runs.exposure import count_trained
 from gblend.runs.finished_runs import FinishedRun
 from gblend.runs.fold_clips import FoldClips
 from gblend.runs.trained_network import in_precision, load_source
 from gblend.scoring.clip_scores import ClipScores, write_clip_scores
+from gblend.scoring.compared_by import predicting_by
 from gblend.scoring.predictors import score_heads, score_predictors
 from gblend.storage.documents import to_json, write_json
 from gblend.training.mixed_precision import Precision
@@ -29,6 +32,7 @@ def file_scorer(
     *,
     device: Literal["cpu", "cuda"],
     precision: Precision,
+    predict_by: str | None,
 ) -> Callable[[FinishedRun, str], None]:
     """Return a function that scores one of the runs, and writes its JSON file. Each fold's clips are chosen now."""
     first_runs = {run.result.fold: run for run in reversed(runs)}
@@ -36,7 +40,9 @@ def file_scorer(
 
     def score(run: FinishedRun, out: str) -> None:
         manifest, of_fold = chosen[run.result.fold]
-        with closing(LoadedModel(in_precision(load_source(run.directory), precision), device=device)) as model:
+        trained = in_precision(load_source(run.directory), precision)
+        trained = replace(trained, result=predicting_by(trained.result, predict_by))
+        with closing(LoadedModel(trained, device=device)) as model:
             write_json(out, to_json(_score(manifest, files, model, ablation, fold_clips=of_fold, out=out)))
 
     return score
@@ -61,6 +67,8 @@ def _score(
     warnings = [warning.text for key in clips.tasks for warning in predicted.left_out_warnings(key)]
     notes = [*fold_clips.notes(scored=scored), fold_clips.doubt]
     notes += [predicted.leaks.note, *predicted.leaks.doubts, *warnings, *predicted.notes, predicted.unread_note]
+    heads = score_heads(outputs)
+    ways = score_predictors(outputs, trained.choices) if trained.choices else {}
     return SplitScores(
         run=trained.directory,
         method=trained.result.method,
@@ -74,6 +82,7 @@ def _score(
         unlabelled_clips=0,
         notes=tuple(dict.fromkeys(filter(None, notes))),
         predict_by=trained.result.primary,
-        heads=score_heads(outputs),
-        ways=score_predictors(outputs, trained.choices) if trained.choices else {},
+        heads=heads,
+        ways=ways,
+        exposure=count_trained([*heads, *ways], outputs, predicted.leaks.is_trained, trained.choices),
     )

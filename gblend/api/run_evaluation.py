@@ -1,5 +1,6 @@
 """The method of `Run` that scores it on a dataset or on labelled files."""
 
+import logging
 import os
 from collections.abc import Sequence
 from contextlib import closing
@@ -12,6 +13,7 @@ from gblend.api.evaluation import (
     device_for_files,
     evaluate_dataset,
     refuse_file_options,
+    require_predictor,
     resources_by_dataset,
 )
 from gblend.api.prediction_inputs import media_root
@@ -23,6 +25,7 @@ from gblend.defaults import VIEWS
 from gblend.inference.file_prediction import LIMITS, decode_job
 from gblend.inference.loaded_model import LoadedModel
 from gblend.schemas.checks import require_one_of
+from gblend.scoring.compared_by import predicting_by
 from gblend.storage.outputs import choose_output
 from gblend.storage.paths import PathLike, absolute, require_suffix
 from gblend.training.mixed_precision import Precision, require_precision
@@ -30,6 +33,8 @@ from gblend.workers.evaluate_run import EvaluationTask, Evaluator
 
 if TYPE_CHECKING:  # It is imported where it is used, so that other jobs start sooner.
     import gblend.api.file_evaluation
+
+logger = logging.getLogger(__name__)
 
 
 class EvaluationMixin(RunModels):
@@ -52,6 +57,7 @@ class EvaluationMixin(RunModels):
         frame_rate: float | None = None,
         images: bool = True,
         precision: Precision = "fp32",
+        predict_by: str | None = None,
     ) -> "Evaluation | gblend.api.file_evaluation.FileEvaluation":
         """Score every head and predictor on a split, averaged over several windows of each clip.
 
@@ -76,11 +82,21 @@ class EvaluationMixin(RunModels):
             frame_rate: For files, the frames per second of folders of frames, as for `gblend.auto`.
             images: For files, whether the report has frames and spectrograms.
             precision: Precision of the model, as for `iter_predictions`.
+            predict_by: Main predictor, whose predictions are saved: fused, best-head, mean or stack. Default: that of
+                the run, which stays as it is.
         """
         require_suffix(os.fspath(out or ""), ".json", holds="JSON")
         require_one_of("missing", missing, ("auto", "drop", "zero"))
         require_precision(precision)
+        require_predictor(predict_by)
         self._require_own_model()
+        result = predicting_by(self._finished.result, predict_by)
+        if predict_by not in (None, result.primary):
+            logger.warning(
+                f"warning: --predict-by {predict_by} has no effect: this model can only predict by {result.primary}"
+                if result.predictions is None
+                else f"warning: {result.primary} predicts in place of {predict_by}, which this model has not trained"
+            )
         windows = Views(windows_in_time=views, crops=crops)
         out = absolute(out) if out else ""
         if are_labelled_files(data):
@@ -91,7 +107,9 @@ class EvaluationMixin(RunModels):
             media = media_root(videos, follow_links=follow_links, frame_rate=frame_rate)
             files, of_fold = choose_files(list_files(data, media, groups=groups).manifest, self._finished, split=split)
             out = choose_output(out, default_path(self.path, data, files, split=split, views=windows))
-            model = LoadedModel(replace(self._read_model("", precision), predicts_alone=True), device=device)
+            trained = self._read_model("", precision)
+            trained = replace(trained, result=predicting_by(trained.result, predict_by), predicts_alone=True)
+            model = LoadedModel(trained, device=device)
             job = decode_job(model.trained, limits=LIMITS)
             with closing(model):
                 return evaluate_files(
@@ -103,7 +121,14 @@ class EvaluationMixin(RunModels):
         data = absolute(data) if data else ""
         without = (without,) if isinstance(without, str) else tuple(without)
         task = EvaluationTask(
-            run=self.path, data=data, split=split, views=windows, missing=missing, without=without, precision=precision
+            run=self.path,
+            data=data,
+            split=split,
+            views=windows,
+            missing=missing,
+            without=without,
+            precision=precision,
+            predict_by=predict_by,
         )
         with closing(Evaluator()) as evaluator:
             return evaluate_dataset(self._finished, task, resources_by_dataset(compute), evaluator, out=out)

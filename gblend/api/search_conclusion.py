@@ -19,7 +19,6 @@ from gblend.process.progress import progress
 from gblend.report.search_page import race_table, write_search_report
 from gblend.report.trial_figures import importance, why_no_importance
 from gblend.results.text_format import aligned
-from gblend.runs.identity.leaks import search_leaks
 from gblend.runs.plan import Plan
 from gblend.schemas.run import CONFIG_FILE, REPORT_FILE
 from gblend.search.budget import Budget
@@ -31,7 +30,7 @@ from gblend.search.search_config import Search
 from gblend.search.search_file import notes_on_trials, stored_notes
 from gblend.search.stored_models import read_final, score_models
 from gblend.search.trial_config import CHOICE_OF_CLIPS, FINISHED_TRIALS, TrialConfig
-from gblend.search.trial_results import Trial, count_unfinished, require_storage, search_notes
+from gblend.search.trial_results import Trial, count_unfinished, objective_label, require_storage, search_notes
 from gblend.search.trial_table import trial_table
 from gblend.search.winner import Selection, final_runs, read_about, read_selection, select
 from gblend.storage.documents import write_json
@@ -58,12 +57,13 @@ class Conclusion:
         if self._unfinished and not self.budget.is_over_for_trials:
             raise JobError(f"{self._unfinished} of {samples} trials have not ended; the same command continues them")
         stored = _required(read_selection(search.out, self.trials), self.trials)
-        logging.getLogger(SUMMARY).info(f"\n{trial_table(self.trials, search.recipe, winner=stored.winner)}\n")
+        table = trial_table(self.trials, search.recipe, winner=stored.winner, tasks=search.tasks)
+        logging.getLogger(SUMMARY).info(f"\n{table}\n")
         selection, last_notes = self._retrain(stored) if search.final_seeds else self._keep_models(stored)
 
         notes = [*search_notes(self.trials, samples), *choice_notes(selection.choice)]
         notes += [*stored_notes(self.prepared.identity), *notes_on_trials(search.out, self.trials)]
-        notes += [note for note in search_leaks(search.data, search.recipe, search.basis) if note not in notes]
+        notes += [note for note in self.prepared.leaks if note not in notes]
         final = read_final(search.out, selection)
         if final is not None and final.has_new_seeds:
             write_json(f"{search.out}/{FINAL_FILE}", [table.to_json() for table in final.tables])
@@ -189,7 +189,7 @@ class Conclusion:
         scores = {trial.number: race_scores(trial, plans[trial.number]) for trial in racing}
         race = Race(seeds=(search.seed, *search.race_seeds), scores=scores)
         titles, *rows = race_table(racing, race)
-        logger.info(f"\n{aligned(titles, rows)}\n")
+        logger.info(f"\n{objective_label(racing, search.tasks).title}\n\n{aligned(titles, rows)}\n")
         return race
 
     def _train_rows(self, winner: TrialConfig) -> dict[str, list[str]]:

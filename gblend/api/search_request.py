@@ -19,7 +19,9 @@ from gblend.defaults import FINAL_SEEDS
 from gblend.errors import InputError
 from gblend.methods import Equal, Online
 from gblend.recipes import ChangedRecipe, Recipe, load_recipe, recipe_to_tune, stored_recipe
+from gblend.runs.exposure import is_mostly_trained
 from gblend.runs.identity.dataset_location import DatasetLocation
+from gblend.runs.identity.leaks import search_leaks
 from gblend.runs.identity.starting_weights import describe_weights
 from gblend.runs.plan import Plan, make_plan
 from gblend.schemas import Task
@@ -98,6 +100,8 @@ class PreparedSearch:
     """The contents of ``search.json``."""
     plan: Plan
     """Runs that are as large as the trials."""
+    leaks: Sequence[str]
+    """Notes on the scored clips that the trials or their sources train on."""
     outdated: Sequence[Trial]
     """Failed trials that start anew, because their code has changed."""
     settings: TracedConfig
@@ -205,12 +209,30 @@ def prepare_search(checked: CheckedRequest, *, is_dry_run: bool) -> PreparedSear
         cost=search_cost(search, options, drawn),
         identity=identity | {name: notes for name, notes in ((LEAKS, plan.leaks), (WARNINGS, warnings)) if notes},
         plan=plan,
+        leaks=() if is_dry_run else _check_leaks(search),
         outdated=outdated,
         settings=settings,
         plain=checked.plain,
         max_concurrent=request.max_concurrent,
         resources=cache(partial(with_gpu_resources, checked.compute, search.recipe)),
     )
+
+
+def _check_leaks(search: Search) -> list[str]:
+    """Return `PreparedSearch.leaks`, and refuse a new search whose trials would be ranked on trained clips.
+
+    A search that has begun goes on, and has stored the notes on its ``init``.
+    """
+    is_new = not is_search(search.out)
+    leaks = search_leaks(search.data, search.recipe, search.basis, init=search.recipe.init if is_new else "")
+    is_trained = leaks.is_trained.get(search.split)
+    if is_new and is_trained is not None and is_mostly_trained(int(is_trained.sum()), clips=len(is_trained)):
+        raise InputError(
+            f"{is_trained.sum()} of the {len(is_trained)} {search.split} clips that would rank the trials are training "
+            "clips of a source run, or copies of training clips, and at most half may be; keep them out of the source "
+            "and of train, or choose another --init"
+        )
+    return leaks.notes
 
 
 def _with_seeds(search: Search, request: SearchRequest) -> Search:

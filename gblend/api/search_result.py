@@ -50,7 +50,7 @@ class SearchResult(Tabular):
         """Settings of the best trial."""
         self.notes = tuple(notes)
         """What limits the winner, such as failed or unfinished trials, in sentences."""
-        self.verdict = tuple(verdict(selection, final))
+        self.verdict = tuple(verdict(selection, final, tasks=search.tasks))
         """What the search has gained over no search, and what else is as good or better, in sentences."""
         self._search, self._trials, self._final = search, trials, final
         self._best, self._cheapest = selection.winner, selection.cheapest
@@ -90,7 +90,7 @@ class SearchResult(Tabular):
     def to_text(self, *, columns: int | None = None) -> str:
         """Return the winner beside its baselines, each sentence of `verdict` and `notes` once, wrapped at a width."""
         tables = self._tables if self._final is None else self._final.labelled_tables
-        lines = [table_to_text(table, columns=columns) for table in tables]
+        lines = ["\n\n".join(table_to_text(table, columns=columns) for table in tables)] if tables else []
         if self._final is not None:
             lines += [wrapped(self._final.legend, columns), ""]
         return "\n".join([*lines, *(wrapped(text, columns) for text in dict.fromkeys((*self.verdict, *self.notes)))])

@@ -5,6 +5,7 @@ from functools import partial
 
 from gblend.api.comparison import Comparison, read_stored_table
 from gblend.api.dataset_comparisons import DatasetComparisons
+from gblend.api.evaluation import require_predictor
 from gblend.errors import InputError
 from gblend.methods import MethodLike
 from gblend.report.next_comparison import with_next_comparison
@@ -13,9 +14,6 @@ from gblend.results.comparison import SEARCH_NOTES, compare_runs
 from gblend.results.datasets import runs_by_dataset
 from gblend.results.run_notes import name_by_settings
 from gblend.runs.finished_runs import FinishedRun, read_runs, run_names, unfinished_runs
-from gblend.schemas.checks import require_one_of
-from gblend.schemas.heads import FUSED
-from gblend.schemas.run import BEST_HEAD, MEAN, STACK
 from gblend.storage.paths import PathLike, absolute
 
 
@@ -34,7 +32,7 @@ def load_comparison(
     """
     if not paths:
         raise InputError("no run given; name at least one run directory or comparison directory")
-    require_one_of("predict_by", predict_by or FUSED, (FUSED, BEST_HEAD, MEAN, STACK))
+    require_predictor(predict_by or None)
     found = [(directory, read_runs(directory, predict_by, measure_by)) for directory in map(absolute, paths)]
     are_runs = not any(run_names(directory) for directory, _ in found)
     parts = {}

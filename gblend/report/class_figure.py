@@ -7,7 +7,7 @@ is shown.
 """
 
 import math
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
 from typing import Literal
 
@@ -16,9 +16,10 @@ from jaxtyping import Float, Int
 
 from gblend.methods import label_of_row
 from gblend.report.page import INK, MUTED, Figure, name_rows, panel
+from gblend.results.stored_predictions import predictions_behind
 from gblend.results.table import ComparisonTable
 from gblend.results.text_format import capitalize, decimal, method_with_predictor
-from gblend.runs.finished_runs import FinishedRun, RunPredictions, load_predictions
+from gblend.runs.finished_runs import FinishedRun, RunPredictions
 from gblend.scoring.metrics import rank_clips
 
 MOST_CLASSES = 20
@@ -64,15 +65,21 @@ class ClassGains:
 
 
 def load_gains(
-    runs: Sequence[FinishedRun], table: ComparisonTable, class_names: Sequence[str] | None, *, joint: str | None
+    runs: Sequence[FinishedRun],
+    table: ComparisonTable,
+    class_names: Sequence[str] | None,
+    *,
+    joint: str | None,
+    evaluations: Mapping[tuple[str, str], str] | None = None,
 ) -> ClassGains | None:
     """Compare a joint method with the best unimodal model, for the task of the comparison table.
 
     None if one of the two is missing, if their predictions were not stored, or if they share no clip. Without
     ``class_names``, in the order of the labels, classes are numbered. ``joint`` is the result of
-    `gblend.results.choice.best_joint_method`, the same for all tasks.
+    `gblend.results.choice.best_joint_method`, the same for all tasks. ``evaluations`` are those behind the table.
     """
-    if joint is None or table.best_single is None:
+    rows = (table.row(joint), table.row(table.best_single))
+    if joint is None or table.best_single is None or not all(row and table.scores(row) for row in rows):
         return None
     joint_runs, single_runs = (
         {(run.result.seed, run.result.fold): run for run in runs if run.result.method == method}
@@ -81,8 +88,8 @@ def load_gains(
     pairs = sorted(set(joint_runs) & set(single_runs))
     by_seed = []
     for pair in pairs:
-        ours = load_predictions(joint_runs[pair], split=table.split, task=table.task)
-        theirs = load_predictions(single_runs[pair], split=table.split, task=table.task)
+        ours = predictions_behind(table, joint_runs[pair], evaluations)
+        theirs = predictions_behind(table, single_runs[pair], evaluations)
         if ours is None or theirs is None:
             return None
         by_seed.append(compare_classes(ours, theirs))

@@ -22,6 +22,7 @@ from gblend.methods.planning import METHOD_SETTINGS, has_fused_head, unread_sett
 from gblend.process.invocation import current_invocation
 from gblend.recipes import RECIPES
 from gblend.recipes.built_in import entry_of
+from gblend.runs.exposure import is_mostly_trained, refitted_splits
 from gblend.runs.finished_runs import FinishedRun
 from gblend.runs.identity.run_files import ANNOTATIONS, ANNOTATIONS_FILE, PREDICT_BY
 from gblend.runs.identity.same_splits import has_training_clips_of
@@ -131,6 +132,9 @@ MIN_FURTHER_CLIPS = 0.05
 EXAMPLE_IMAGE = "photo.jpg"
 """Name of an image in commands for users."""
 
+NEW_DATA = "NEW_DATA"
+"""Stands for a dataset or table with other clips, in commands for users."""
+
 EVERY = ("--stride-s", "0.5")
 """Flags for event detection, for models with a background class, whose users want to know when events happen."""
 
@@ -144,7 +148,10 @@ def next_commands(run: FinishedRun, *, data: str, out: str, compute: ComputeConf
     method, final = name_in_row(run.result.method), final_settings(run, data)
     if averaged := _average_flags(run, final):
         train = ["gblend", "train", run.config[BASE_RECIPE], "--data", data, "--out", out, *averaged]
-        return [shlex.join([*train, *compute_flags(compute)]), use_command(run, directory=out, data=data)]
+        return [
+            shlex.join([*train, *compute_flags(compute)]),
+            use_command(run, directory=out, data=data, splits=_unseen_splits(run, data, refitted=["val"])),
+        ]
     is_final = run.config.get("blend", {}).get("holdout_share") == 0.0 and not run.result.fold
     flags = None if is_final or _repeats(run, final, data) else changed_flags(final, [method])
     if flags is None:
@@ -153,7 +160,7 @@ def next_commands(run: FinishedRun, *, data: str, out: str, compute: ComputeConf
     train = ["gblend", "train", run.config[BASE_RECIPE], "--data", data, "--out", out, "--method", method]
     return [
         shlex.join([*train, *flags, *compute_flags(compute)]),
-        use_command(run, directory=out, data=data),
+        use_command(run, directory=out, data=data, splits=_unseen_splits(run, data)),
     ]
 
 
@@ -238,11 +245,27 @@ def final_settings(run: FinishedRun, data: str) -> dict[str, Any]:
     return settings
 
 
-def use_command(run: FinishedRun, *, directory: str, data: str) -> str:
+def _unseen_splits(run: FinishedRun, data: str = "", *, refitted: Sequence[str] = ()) -> list[str]:
+    """Return the splits that a run has a score on, and has not trained on. Test comes first.
+
+    With ``data``, they are those for a new model like it, which has no fold, and also trains on ``refitted``.
+    """
+    info = find_dataset_info(data) if data else None
+    splits = []
+    for split in ("test", "val"):
+        score = run.result.primary_score(split)
+        if score is None or split in (*refitted, *refitted_splits(run)) or (info and split not in info.splits):
+            continue
+        if not is_mostly_trained(run.result.exposure.get(split, {}).get(run.result.primary), clips=score.count):
+            splits.append(split)
+    return splits
+
+
+def use_command(run: FinishedRun, *, directory: str, data: str, splits: Sequence[str] | None = None) -> str:
     """Return the command that classifies a file with the model in ``directory``, which has the inputs of ``run``.
 
-    A model on the user's own features, or on texts of a table, finds neither in a video, so it is scored on the data
-    set.
+    A model on the user's own features, or on texts of a table, finds neither in a video, so it is scored on the first
+    of the ``splits`` that it has not trained on, or else on new data. None: it is the model of ``run``.
     """
     from gblend.pipelines.annotations.text_beside import COLUMN  # Only here, because other jobs start faster without.
 
@@ -253,8 +276,9 @@ def use_command(run: FinishedRun, *, directory: str, data: str) -> str:
         knows_no_event = inputs is not None and any(NO_EVENT in task.classes for task in inputs.tasks)
         over_time = EVERY if knows_no_event and file != EXAMPLE_IMAGE else ()
         return shlex.join(["gblend", "predict", "--run", directory, file, *over_time])
-    split = [] if "test" in run.result.scores else ["--split", next(iter(run.result.scores), "train")]
-    return shlex.join(["gblend", "evaluate", "--run", directory, "--data", data, *split])
+    splits = _unseen_splits(run) if splits is None else splits
+    split = ["--split", splits[0]] if splits and splits[0] != "test" else []
+    return shlex.join(["gblend", "evaluate", "--run", directory, "--data", data if splits else NEW_DATA, *split])
 
 
 def example_file(data: str) -> str:

@@ -82,7 +82,9 @@ def report_on(
             notes.append(f"The predictions for the sample clips are left out: {error}.")
     if summary is not None and has_outputs and len(runs) == 1 and comparison.table.clips:
         try:
-            mistakes = load_mistakes(runs[0], path, split=comparison.predicted_split)
+            split = comparison.table.split
+            evaluation = comparison.evaluations.get((runs[0].directory, split), "")
+            mistakes = load_mistakes(runs[0], path, split=split, evaluation=evaluation)
         except (ValueError, OSError) as error:
             notes.append(f"The clips of the mistakes are left out: {error}.")
     return render_report(

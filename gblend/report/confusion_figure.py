@@ -5,7 +5,7 @@ validation split, not on the split that is shown. If there are many classes, onl
 shown, and the others share one column.
 """
 
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
 
 import numpy as np
@@ -15,9 +15,10 @@ from matplotlib.colors import to_rgba
 from matplotlib.patches import Rectangle
 
 from gblend.report.page import INK, MUTED, PAPER, WRONG, Figure, panel
+from gblend.results.stored_predictions import predictions_behind
 from gblend.results.table import ComparisonTable
 from gblend.results.text_format import capitalize, decimal, method_with_predictor, verb_form
-from gblend.runs.finished_runs import FinishedRun, load_predictions
+from gblend.runs.finished_runs import FinishedRun
 
 MOST_CLASSES = 20
 """At most this many classes are shown."""
@@ -78,22 +79,28 @@ class ShownClasses:
 
 
 def load_confusion(
-    runs: Sequence[FinishedRun], table: ComparisonTable, class_names: Sequence[str] | None, *, method: str | None
+    runs: Sequence[FinishedRun],
+    table: ComparisonTable,
+    class_names: Sequence[str] | None,
+    *,
+    method: str | None,
+    evaluations: Mapping[tuple[str, str], str] | None = None,
 ) -> Confusion | None:
     """Compute the confusion matrix of a method. None for a multi-label task, or if no predictions were stored.
 
-    ``class_names`` are in the order of the labels. Without them, classes are numbered.
+    ``class_names`` are in the order of the labels. Without them, classes are numbered. ``evaluations`` are those
+    behind the table.
     """
     row = None if method is None else table.row(method)
     runs = [run for run in runs if run.result.method == method]
     counts = None
     for run in runs:
-        predictions = load_predictions(run, split=table.split, task=table.task)
+        predictions = predictions_behind(table, run, evaluations)
         if predictions is None or predictions.labels.ndim == 2:
             return None
         of_run = count_pairs(predictions.log_probs, predictions.labels, predictions.has_prediction)
         counts = of_run if counts is None else counts + of_run
-    if counts is None or row is None or counts.sum() == 0:
+    if counts is None or row is None or not table.scores(row) or counts.sum() == 0:
         return None
     return Confusion(
         method=row.method,

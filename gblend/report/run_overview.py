@@ -32,6 +32,8 @@ class ScoreTable:
     """A cell for each split, by head or predictor."""
     others: str
     """The other metrics of the primary predictor."""
+    clips: str
+    """A sentence on the clips of the scores."""
 
 
 @dataclass(frozen=True, kw_only=True, slots=True)
@@ -58,7 +60,7 @@ def run_advice(comparison: ComparisonResult) -> Advice:
     advice, table = comparison.advice, comparison.table
     if advice.headline or not math.isfinite(score := table.score(table.rows[0])):
         return advice
-    return replace(advice, headline=f"{decimal(score)} {table.split} {table.metric_label}")
+    return replace(advice, headline=f"{decimal(score)} {table.label().title}")
 
 
 def _score_table(table: ComparisonTable) -> ScoreTable:
@@ -68,9 +70,10 @@ def _score_table(table: ComparisonTable) -> ScoreTable:
     return ScoreTable(
         table=table,
         primary=row.primary,
-        titles=[f"{split} {metric_text(table.metric)}" for split in splits],
+        titles=[table.label(row, split).short_title for split in splits],
         rows={head: [decimal(of[head].mean) if head in of else "" for of in splits.values()] for head in heads},
         others=", ".join(f"{metric_text(name)} {decimal(score.mean)}" for name, score in row.others.items()),
+        clips=f"Scores on {' and '.join(table.label(row, split).clips_text for split in splits)}.",
     )
 
 

@@ -4,7 +4,6 @@ All its findings are computed in `gblend.results`.
 """
 
 from collections.abc import Sequence
-from dataclasses import replace
 from typing import Any
 
 from markupsafe import Markup
@@ -32,6 +31,7 @@ from gblend.results.method_runs import ACCURACY_UNITS, estimated_groups
 from gblend.results.table import ComparisonTable
 from gblend.results.table_columns import (
     Column,
+    clips_caption,
     comparison_columns,
     predictor_columns,
     same_seeds,
@@ -93,7 +93,7 @@ def render_report(
         subtitle=_subtitle(comparison, dataset_summary),
         notes=notes,
         advice=run_advice(comparison) if is_run else advice,
-        figure=figure_section(f"{table.split} {table.metric_label}", headline),
+        figure=figure_section(table.label().title, headline),
         verdict_columns=verdict_columns(table, comparison.predictors[0]) if len(table.rows) > 1 else [],
         verdict_labels=[label_of_row(row.method) for row in table.rows],
         verdict_caption=verdict_caption(table, advice.guess),
@@ -105,6 +105,7 @@ def render_report(
         predictors=PREDICTOR_MEANINGS,
         tables=[(table, _column_groups(table)) for table in comparison.tables],
         label_of_row=label_of_row,
+        clips_caption=clips_caption,
         predictor_tables=[
             (table, [row.method for row in rows], predictor_columns(rows))
             for table, rows in zip(comparison.tables, comparison.predictors, strict=True)
@@ -156,13 +157,14 @@ def _column_groups(table: ComparisonTable) -> list[list[tuple[str, list[Column]]
     columns = comparison_columns(table)
     main = [
         ("", columns["score"]),
+        ("", columns["clips"]),
         ("", columns["predictor"] if table.joint_predictor != FUSED or table.predictor_notes else []),
         ("difference of the fused or only heads", columns["differences"]),
         ("cost of one run", columns["cost"]),
         ("", [] if same_seeds(table) else columns["repeats"]),
     ]
     details = [
-        (f"{table.split} {table.metric_label} of each head", columns["other heads"]),
+        (f"{table.label().title} of each head", columns["other heads"]),
         ("other metrics", columns["metrics"]),
     ]
     parts = [[(title, of_group) for title, of_group in groups if of_group] for groups in (main, details)]
@@ -184,12 +186,16 @@ def _figures(
     shown = [run.directory for run in runs if run.directory and run.result.method == method]
     inputs = stored_inputs(shown[0]) if shown else None
     tasks = tasks_by_key(() if summary is None else summary.tasks) if inputs is None else inputs.by_key
-    predicted = [replace(table, split=comparison.predicted_split) for table in tables[1:] or tables]
-    by_task = [(table, tasks[table.task].classes if table.task in tasks else None) for table in predicted]
+    by_task = [(table, tasks[table.task].classes if table.task in tasks else None) for table in tables[1:] or tables]
     # All tasks show the same method, the best one.
     joint = best_joint_method(main)
-    gains = (load_gains(runs, table, classes, joint=joint) for table, classes in by_task)
-    confusions = [load_confusion(runs, table, classes, method=method) for table, classes in by_task]
+    gains = (
+        load_gains(runs, table, classes, joint=joint, evaluations=comparison.evaluations) for table, classes in by_task
+    )
+    confusions = [
+        load_confusion(runs, table, classes, method=method, evaluations=comparison.evaluations)
+        for table, classes in by_task
+    ]
     scores = "Accuracy" if main.metric == ACCURACY else "Scores" if len(tables) > 1 else metric_text(main.metric)
     draw = {
         "accuracy": lambda: figure_section(scores, *map(accuracy_figure, tables), legend=main.heads, layout=wide),
@@ -225,7 +231,7 @@ def _subtitle(comparison: ComparisonResult, summary: DatasetCounts | None) -> st
         f"{epochs[0]} epochs" if len(epochs) == 1 else f"{epochs[0]} to {epochs[-1]} epochs",
     ]
     if table.clips:
-        parts.append(table.clips_text)
+        parts.append(table.label().clips_text)
     for task in () if summary is None else summary.tasks:
         classes = len(task.classes)
         name = f"{task.name}: " if summary is not None and len(summary.tasks) > 1 else ""

@@ -24,7 +24,7 @@ def advice_figure(advice: Advice, table: ComparisonTable) -> str:
     rows = [row for row in table.rows if math.isfinite(row.plain_score)]
     if len(rows) < 2:
         return ""
-    metric = f"{table.split} {table.metric_label}"
+    metric = table.label().title
     described = ", ".join(f"{label_of_row(row.method)} {decimal(row.plain_score)}" for row in rows)
     reference = table.reference_row
     highest = 0.0
@@ -81,7 +81,7 @@ def accuracy_figure(table: ComparisonTable) -> Figure:
 def _accuracy_panel(
     table: ComparisonTable, rows: Sequence[MethodRow], name: str, title: str, *, primary_only: bool
 ) -> str:
-    label = f"{title}: {table.split} {table.metric_label}, {', '.join(row.method for row in rows)}"
+    label = f"{title}: {table.label().title}, {', '.join(row.method for row in rows)}"
     with panel(name, label, heads=table.heads, size_px=(440, 86 + 30 * len(rows))) as drawn:
         axes = drawn.axes
         for y, row in enumerate(rows):
@@ -104,7 +104,7 @@ def _accuracy_panel(
         low, high = axes.get_xlim()  # The margin for the numbers may reach beyond 1, which no metric does.
         axes.set_xticks([tick for tick in MaxNLocator(5).tick_values(low, high) if low <= tick <= min(high, 1.0)])
         axes.xaxis.set_major_formatter(lambda value, _: decimal(value, 2))
-        axes.set(xlim=(low, high), xlabel=f"{table.split} {table.metric_label}", title=title)
+        axes.set(xlim=(low, high), xlabel=table.label().title, title=title)
     return drawn.svg
 
 

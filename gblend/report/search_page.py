@@ -16,11 +16,11 @@ from gblend.report.trial_figures import (
     parallel_figure,
     why_no_importance,
 )
-from gblend.results.table_columns import Group, comparison_columns
+from gblend.results.table_columns import Group, clips_caption, comparison_columns
 from gblend.results.text_format import decimal
 from gblend.runs.finished_runs import FinishedRun
 from gblend.runs.identity.dataset_location import read_location
-from gblend.scoring.head_metrics import metric_text
+from gblend.schemas.heads import task_names
 from gblend.search.budget import planned_trials
 from gblend.search.choice_without_race import choice_notes, read_trial_run
 from gblend.search.cost import trained_branch_epochs
@@ -31,7 +31,7 @@ from gblend.search.search_file import LEAKS, WARNINGS, notes_on_trials, stored_n
 from gblend.search.stored_models import read_final
 from gblend.search.trial_config import SEARCH_FILE
 from gblend.search.trial_files import load_trials
-from gblend.search.trial_results import Trial, pareto_trials, scored_split, search_notes
+from gblend.search.trial_results import Trial, objective_label, pareto_trials, scored_split, search_notes
 from gblend.search.verdict import FinalResult, verdict
 from gblend.search.winner import Selection, read_about, read_selection
 from gblend.storage.documents import read_object
@@ -46,7 +46,7 @@ IMPORTANCE = (
     "that drew it."
 )
 COST = "Finished trials. Numbered ones are not beaten by any other trial at the same or a lower cost."
-FINAL_COLUMNS: tuple[Group, ...] = ("heads", "metrics", "differences", "cost", "repeats")
+FINAL_COLUMNS: tuple[Group, ...] = ("heads", "clips", "metrics", "differences", "cost", "repeats")
 WEIGHTS = "Loss weights of the winning trial, after each estimate."
 
 
@@ -108,8 +108,9 @@ def write_search_page(
     ``shares`` is the importance of settings, or ``why_no_shares`` says why there is none. ``notes`` stand beside the
     winner. ``further_costs`` has the branch epochs of the parts that follow the trials, by name.
     """
-    best, (headline, *facts) = selection and selection.winner, verdict(selection, final)
-    metric = metric_text(next((t.metric for t in trials if t.metric), "objective"))
+    tasks = final.tables[0].tasks if final else task_names(best_run.result.heads if best_run else ())
+    best, (headline, *facts) = selection and selection.winner, verdict(selection, final, tasks=tasks)
+    metric = objective_label(trials, tasks).metric_text
     methods, heads = methods_of(trials), () if best_run is None else all_heads([best_run])
     names = (*heads, *methods)
     weights = Figure(missing="No trial was finished.") if best_run is None else weights_figure([best_run])
@@ -164,10 +165,10 @@ def _final_table(final: FinalResult) -> dict[str, Any]:
     shown = (column for group in FINAL_COLUMNS for column in columns[group] if column.is_filled)
     return {
         "has_new_seeds": final.has_new_seeds,
-        "scores": f"{table.split} {table.metric_label}",
+        "scores": table.label().title,
         "methods": [row.method for row in table.rows],
         "columns": list(shown),
-        "legend": " ".join([final.legend, *table.predictor_notes]),
+        "legend": " ".join([clips_caption(table, [table.split]), final.legend, *table.predictor_notes]),
     }
 
 

@@ -6,7 +6,8 @@ Its scores are those that `gblend evaluate` has stored for each run. The control
 import math
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, replace
-from typing import Any
+from statistics import fmean
+from typing import Any, Literal
 
 from gblend.data.choose_window import Views
 from gblend.methods import label_of_row
@@ -16,11 +17,12 @@ from gblend.results.comparison import without_empty_folds
 from gblend.results.comparison_table import comparison_tables
 from gblend.results.differences import Differences
 from gblend.results.predictor_scores import PredictorRow, predictor_rows
+from gblend.results.score_records import add_evaluation, reads_windows
+from gblend.results.selection import shared_notes
 from gblend.results.stored_predictions import StoredPredictions
 from gblend.results.table import ComparisonTable
 from gblend.results.table_columns import columns_to_text, difference_column, verdict_caption, verdict_columns
-from gblend.results.text_format import join_words, wrapped
-from gblend.results.views import reads_windows, shared_notes, with_evaluation
+from gblend.results.text_format import decimal, join_words, wrapped
 from gblend.runs.evaluation_files import SplitScores, read_evaluation
 from gblend.runs.finished_runs import FinishedRun
 from gblend.schemas.run import RunResult
@@ -32,7 +34,7 @@ from gblend.storage.documents import to_json
 class Ablation:
     """What differs from the runs' own scores."""
 
-    split: str
+    split: Literal["val", "test"]
     views: Views
     without: tuple[str, ...]
     data: str
@@ -97,11 +99,12 @@ def compare_ablated(
     """Compare runs by their evaluations. ``files`` has these by run directory, and ``groups`` is by clip id."""
     split = ablation.split
     evaluations = [read_evaluation(files[run.directory]) for run in runs]
-    results = without_empty_folds([_ablated(run, scores) for run, scores in zip(runs, evaluations, strict=True)])
+    ablated = [_ablated(run, scores, files[run.directory]) for run, scores in zip(runs, evaluations, strict=True)]
+    results = without_empty_folds(ablated)
     stored = StoredPredictions(runs, evaluations={(run, split): file for run, file in files.items()}, groups=groups)
     with stored.reading() as read:
         differences = Differences(read)
-        tables = comparison_tables(results, finished=runs, differences=differences)
+        tables = comparison_tables(results, finished=runs, differences=differences, split=split)
         tables = [with_baseline(table, results, baseline, differences) for table in tables]
     windows = {split: ablation.views} if any(map(reads_windows, runs)) else {}
     return AblationResult(
@@ -109,13 +112,31 @@ def compare_ablated(
         runs=tuple(runs),
         tables=tuple(replace(_without_choice(_as_ablated(table, ablation)), windows=windows) for table in tables),
         predictors=tuple(predictor_rows(results, table) for table in tables),
-        notes=(*notes, *tables[0].predictor_notes, *shared_notes(runs, [each.notes for each in evaluations])),
+        notes=(
+            *notes,
+            *_trained_score_notes(results, tables[0]),
+            *tables[0].predictor_notes,
+            *shared_notes(runs, [each.notes for each in evaluations]),
+        ),
     )
 
 
-def _ablated(run: FinishedRun, scores: SplitScores) -> RunResult:
+def _trained_score_notes(results: Sequence[RunResult], table: ComparisonTable) -> list[str]:
+    """Return a note with the scores that the table leaves out, because they were asked for all the same."""
+    parts = []
+    for row in table.rows:
+        if (label := table.label(row)).is_mostly_trained:
+            scores = [run.primary_score(table.split) for run in results if run.method == row.method]
+            mean = fmean(score.value for score in scores if score is not None)
+            parts.append(f"{label_of_row(row.method)} {decimal(mean)} on {label.clips_text}")
+    if not parts:
+        return []
+    return [f"Left out as too high, because a model or its source has trained on most clips: {'; '.join(parts)}."]
+
+
+def _ablated(run: FinishedRun, scores: SplitScores, path: str) -> RunResult:
     """Return a run with the scores of an evaluation, and beside them only its own scores on val."""
-    result = with_evaluation(run, run.result, scores)
+    result = add_evaluation(run, run.result, scores, path=path)
     return change_scores(result, lambda by_split: {s: of for s, of in by_split.items() if s in ("val", scores.split)})
 
 
@@ -135,4 +156,5 @@ def _without_choice(table: ComparisonTable) -> ComparisonTable:
             replace(row, val={}, val_others={}, plain_val_score=float("nan"), clips={**row.clips, "val": 0})
             for row in rows
         ]
+        rows = [replace(row, exposure={k: v for k, v in row.exposure.items() if k != "val"}) for row in rows]
     return replace(table, rows=tuple(rows), best_on_val=None)

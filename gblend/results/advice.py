@@ -11,6 +11,7 @@ from gblend.estimation.estimate_weights import MIN_CLIPS
 from gblend.methods import label_of_row, method_of_row
 from gblend.results.answers import choice_answer, joint_training_answer, remedy_answer
 from gblend.results.choice import best_method
+from gblend.results.score_limits import score_limits
 from gblend.results.table import ComparisonTable, MethodRow
 from gblend.results.text_format import (
     capitalize,
@@ -48,7 +49,7 @@ class Advice:
     answers: tuple[str, ...]
     """The verdict, whose last part is the recommendation, or why there is none."""
     explanation: str = ""
-    """Doubts about the recommendation or, without one, what helps."""
+    """Doubts about the recommendation or, without one, what helps. Then what the models know of the scored clips."""
     reasons: tuple[str, ...] = ()
     """Details on the recommended method."""
     method: str | None = None
@@ -69,6 +70,11 @@ class Advice:
 
 def advise(table: ComparisonTable, guess: Guess | None, *, val_guess: Guess | None = None) -> Advice:
     """Judge the main table of a comparison, given what guessing reaches on its split and on val, if that is known."""
+    advice = _advise(table, guess, val_guess)
+    return replace(advice, explanation=" ".join(filter(None, [advice.explanation, *score_limits(table)])))
+
+
+def _advise(table: ComparisonTable, guess: Guess | None, val_guess: Guess | None) -> Advice:
     advice = replace(_judge_scores(table, guess), guess=None if guess is None else guess.score)
     if len(table.rows) == 1:
         return advice
@@ -97,12 +103,13 @@ def _judge_scores(table: ComparisonTable, guess: Guess | None) -> Advice:
     """Compare the best score with guessing. That is the whole verdict on a single method."""
     scored = [row for row in table.rows if math.isfinite(table.score(row))]
     if not scored:
-        return Advice(answers=(f"No run has a score on the {table.split} split.",), headline="No score")
+        clips = "unseen clips of " if table.label(table.rows[0]).is_mostly_trained else ""
+        return Advice(answers=(f"No run has a score on {clips}the {table.split} split.",), headline="No score")
     best = max(scored, key=table.score)
     if guess is not None and guess.score >= 1:
         sentence = (
             f"Only one class is scored{' in each fold' if table.folds else ''}, and naming it is always right. So "
-            f"{table.clips_text_of(best)} cannot show what a model has learned."
+            f"{table.label(best).clips_text} cannot show what a model has learned."
         )
         explanation = f"Give the {table.split} split clips of every class."
         return Advice(answers=(sentence,), explanation=explanation, headline="Only one class is scored")
@@ -112,7 +119,7 @@ def _judge_scores(table: ComparisonTable, guess: Guess | None) -> Advice:
     above = "" if guess is None else f", above guessing ({decimal(guess.score)})"
     sentence = (
         f"{capitalize(label_of_row(best.method))} {verb_form(best.method, 'reaches', 'reach')} "
-        f"{decimal(table.score(best))} {table.metric_label} on {table.clips_text_of(best)}{above}."
+        f"{decimal(table.score(best))} {table.metric_label} on {table.label(best).clips_text}{above}."
     )
     is_only_model = len(table.rows) == 1 and not method_of_row(best.method).is_ensemble
     return Advice(answers=(sentence,), method=best.method if is_only_model else None)
@@ -137,7 +144,7 @@ def _nothing_learned(
         helps = f"{RARE_CLASSES} {MORE_DATA}"
     elif table.tasks:
         helps = f"{EACH_TASK} {helps}"
-    reached, clips = decimal(table.score(best)), table.clips_text_of(best)
+    reached, clips = decimal(table.score(best)), table.label(best).clips_text
     if table.clips < FEW and table.score(best) >= 1:
         sentence = f"The best model is right on all {clips}, which are too few to rule out luck."
         return sentence, FEW_TESTED
@@ -166,7 +173,7 @@ def _reasons(table: ComparisonTable, chosen: MethodRow) -> list[str]:
 
 def _doubts(table: ComparisonTable, chosen: MethodRow, guess: Guess | None) -> list[str]:
     doubts = []
-    if guess is not None and not table.score(chosen) > guess.limit:
+    if guess is not None and not table.label(chosen).is_mostly_trained and not table.score(chosen) > guess.limit:
         doubts.append(f"The recommended model may be no better than guessing ({decimal(guess.score)}).")
     needs_holdout = method_of_row(chosen.method).estimates_weights or chosen.primary in (STACK, BEST_HEAD)
     if needs_holdout and table.heldout_clips < MIN_CLIPS:

@@ -55,6 +55,9 @@ def joint_training_answer(table: ComparisonTable) -> str:
     )
     is_clear = difference.is_clear and not _leads_with_more_epochs(table, naive, single, difference)
     fits = f"{decimal(naive.training.score)} against {decimal(single.training.score)}"
+    label = table.train_label(naive)
+    if label.metric_text != table.metric_label:
+        fits += f" ({label.metric_text})"
     has_same_clips = naive.training.clips == single.training.clips
     unscored = _unscored_modalities(table, naive)
     if _underfits(naive, single):
@@ -155,9 +158,15 @@ def choice_answer(table: ComparisonTable, chosen: MethodRow) -> str:
     """Name the recommended method with its score, why val has chosen it, and its gain over the best modality."""
     joins_heads = FUSED in chosen.val and chosen.primary != FUSED
     use = f"Use {label_of_row(chosen.method)}{f' with `{chosen.primary}`' if joins_heads else ''}"
-    use += f": {decimal(table.score(chosen))} on {table.split}"
-    if table.clips_of(chosen) < max(map(table.clips_of, table.rows)):
-        use += f" (the {table.clips_of(chosen)} clips that it predicts)"
+    label = table.label(chosen)
+    if label.is_mostly_trained:
+        use += f": {decimal(chosen.val_score)} on val"
+    elif label.trained:
+        use += f": {decimal(table.score(chosen))} on {label.clips_text}"
+    else:
+        use += f": {decimal(table.score(chosen))} on {table.split}"
+        if table.clips_of(chosen) < max(map(table.clips_of, table.rows)):
+            use += f" (the {table.clips_of(chosen)} clips that it predicts)"
     gap = chosen.val_difference
     best = gap and table.row(gap.against)
     if not gap or not best or gap.mean > -ROUNDING:

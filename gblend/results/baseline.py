@@ -7,10 +7,9 @@ from dataclasses import replace
 from gblend.errors import InputError
 from gblend.methods import MethodLike, method_name, method_order
 from gblend.methods.names import base_name, name_in_row
-from gblend.results.comparison_table import with_scores_of
+from gblend.results.comparison_table import usable_scores_of
 from gblend.results.differences import Differences, plain_predictor, scores_by
 from gblend.results.table import ComparisonTable
-from gblend.runs.upgrades import with_same_metric
 from gblend.schemas.run import RunResult
 
 
@@ -43,8 +42,7 @@ def with_baseline(
     """Add the differences to a row, if one is named. ``table`` compares these results."""
     if not baseline:
         return table
-    results = with_same_metric([with_scores_of(table.task, result) for result in results])
-    results = sorted(results, key=lambda run: (run.seed, run.fold))
+    results = sorted(usable_scores_of(table.task, results), key=lambda run: (run.seed, run.fold))
     scores = {
         row.method: scores_by(
             plain_predictor, [run for run in results if run.method == row.method], split=table.split, task=table.task

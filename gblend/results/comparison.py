@@ -4,11 +4,13 @@
 """
 
 from collections.abc import Mapping, Sequence
-from dataclasses import dataclass, replace
-from typing import Any, Literal
+from dataclasses import dataclass, field, replace
+from functools import partial
+from typing import Any
 
 import numpy as np
 
+from gblend.errors import InputError
 from gblend.methods import label_of_row
 from gblend.methods.average import Average
 from gblend.methods.names import variant_legend
@@ -17,24 +19,22 @@ from gblend.results.baseline import with_baseline
 from gblend.results.comparison_table import comparison_tables
 from gblend.results.differences import Differences
 from gblend.results.predictor_scores import PredictorRow, left_without, predictor_rows
-from gblend.results.run_notes import divergence, has_diverged, notes_on, was_still_improving, without_diverged_scores
+from gblend.results.run_notes import divergence, has_diverged, notes_on, was_still_improving
+from gblend.results.selection import Protocol, ViewScores, select_scores
 from gblend.results.stored_predictions import StoredPredictions
 from gblend.results.table import ComparisonTable
 from gblend.results.table_columns import columns_to_text, table_to_text, verdict_caption, verdict_columns, views_columns
 from gblend.results.text_format import LOG_COLUMNS, wrap_name, wrapped
-from gblend.results.views import ViewScores, with_evaluations
-from gblend.runs.evaluation_files import clip_scores_path
-from gblend.runs.finished_runs import FinishedRun
+from gblend.results.trained_scores import without_trained_scores
+from gblend.runs.finished_runs import FinishedRun, read_outputs
 from gblend.runs.noisy_weights import noise_rule_notes
 from gblend.schemas.heads import branch_of, task_key_of
-from gblend.schemas.run import OUTPUTS_FILE, HeadScore, RunResult, ScoresBySplit
-from gblend.scoring.clip_scores import read_clip_scores
+from gblend.schemas.run import HeadScore, RunResult, ScoresBySplit
 from gblend.scoring.compared_by import change_scores
 from gblend.scoring.guessing import Guess, guess
 from gblend.scoring.head_metrics import ACCURACY, BALANCED_ACCURACY, F1
-from gblend.scoring.head_outputs import HeadOutputs, load_outputs
+from gblend.scoring.head_outputs import HeadOutputs
 from gblend.storage.documents import to_json
-from gblend.storage.files import exists
 
 SEARCH_NOTES = "search_notes"
 """Key in ``table.json``, from which later reports take these notes."""
@@ -59,16 +59,15 @@ class ComparisonResult:
     """Whether the groups of the clips were not found, as after the dataset has moved."""
     search_notes: tuple[str, ...] = ()
     """Those of the `notes` that say that a search has chosen the settings on scored clips. No run stores them."""
+    evaluations: Mapping[tuple[str, str], str] = field(default_factory=dict)
+    """`Selection.evaluations`. Figures on single clips read the same predictions as the tables."""
+    beside: Mapping[str, str] = field(default_factory=dict, repr=False)
+    """`Selection.beside`. No report shows it."""
 
     @property
     def table(self) -> ComparisonTable:
         """The main table."""
         return self.tables[0]
-
-    @property
-    def predicted_split(self) -> Literal["test", "val"]:
-        """The split of figures on single clips. Runs have no predictions for one that was added after the training."""
-        return self.table.split if any(self.table.split in run.result.scores for run in self.runs) else "val"
 
     def run_of(self, method: str | None) -> FinishedRun | None:
         """Return the first run of a method, or None."""
@@ -97,9 +96,7 @@ class ComparisonResult:
         if brief and is_comparison:
             notes = "\n".join(wrapped(f"- {note}", columns) for note in self.notes)
             return "\n\n".join(filter(None, [notes, *parts]))
-        for table in self.tables:
-            title = f"{table.metric_label}\n\n" if len(self.tables) > 1 else ""
-            parts.append(title + table_to_text(table, columns=columns))
+        parts += [table_to_text(table, columns=columns) for table in self.tables]
         if self.views:
             by_views = views_columns(self.views, self.table, metrics=(self.table.metric,))
             parts.append(columns_to_text(*by_views, width=columns))
@@ -135,22 +132,29 @@ def next_steps_title(commands: Sequence[str]) -> str:
 
 
 def compare_runs(
-    runs: Sequence[FinishedRun], *, data: str = "", baseline: str = "", search_notes: Sequence[str] = ()
+    runs: Sequence[FinishedRun],
+    *,
+    data: str = "",
+    baseline: str = "",
+    search_notes: Sequence[str] = (),
+    asked: Protocol | None = None,
 ) -> ComparisonResult:
     """Compare finished runs, or describe a single one. Their dataset is ``data``, or else the one that they name.
 
-    ``baseline`` is the name of a row (`gblend.results.baseline`).
+    ``baseline`` is the name of a row (`gblend.results.baseline`), and ``asked`` what was just evaluated.
     """
-    evaluated = with_evaluations(runs)
-    results = without_empty_folds(evaluated.results)
-    stored = StoredPredictions(runs, windows=evaluated.views, data=data, evaluations=evaluated.added)
+    selection = select_scores(runs, data=data, asked=asked)
+    results = without_empty_folds(selection.results)
+    stored = StoredPredictions(runs, data=data, evaluations=selection.evaluations)
     with stored.reading() as read:
         differences = Differences(read)
         tables = comparison_tables(results, finished=runs, differences=differences)
         tables = tuple(with_baseline(table, results, baseline, differences) for table in tables)
-    tables = tuple(replace(table, windows=evaluated.views) for table in tables)
-    val_guess = guess_of(runs, replace(tables[0], split="val"), evaluated.added) if len(tables[0].rows) > 1 else None
-    advice = advise(tables[0], guess_of(runs, tables[0], evaluated.added), val_guess=val_guess)
+    tables = tuple(replace(table, windows=selection.windows) for table in tables)
+    usable = [replace(run, result=result) for run, result in zip(runs, without_trained_scores(results), strict=True)]
+    guess_on = partial(guess_of, usable, evaluations=selection.evaluations)
+    val_guess = guess_on(replace(tables[0], split="val")) if len(tables[0].rows) > 1 else None
+    advice = advise(tables[0], guess_on(tables[0]), val_guess=val_guess)
     data_notes = []
     if data or len(runs) > 1:  # A single run is described by its own files, unless its dataset is given.
         data_notes += stored.fold_notes(tables[0].split, {table.task: table.metric for table in tables})
@@ -162,7 +166,7 @@ def compare_runs(
         advice = Advice(answers=(useless,), headline="Training has diverged", guess=advice.guess)
     elif advice.method is not None:
         dropout = max(r.config.get("modality_dropout", 0.0) for r in runs if r.result.method == advice.method)
-        central = without_empty_folds([without_diverged_scores(run) for run in runs])
+        central = without_empty_folds(selection.own_results)
         left = left_without(central, tables[0], advice.method, modality_dropout=dropout)
         advice = replace(advice, reasons=(*advice.reasons, *filter(None, [left])))
     if advice.method is not None and (cut := sum(map(was_still_improving, trained))):
@@ -173,10 +177,12 @@ def compare_runs(
         tables=tables,
         predictors=tuple(predictor_rows(results, table) for table in tables),
         advice=advice,
-        notes=tuple(dict.fromkeys([*search_notes, *notes_on(runs), *rule_notes, *evaluated.notes, *data_notes])),
+        notes=tuple(dict.fromkeys([*search_notes, *notes_on(runs), *rule_notes, *selection.notes, *data_notes])),
         search_notes=tuple(search_notes),
         lacks_groups=bool(stored.why_no_groups),
-        views=evaluated.side_by_side,
+        views=selection.side_by_side,
+        evaluations=selection.evaluations,
+        beside=selection.beside,
     )
 
 
@@ -214,9 +220,9 @@ def _lacks_classes(heads: Mapping[str, HeadScore], name: str) -> bool:
 
 
 def guess_of(
-    runs: Sequence[FinishedRun], table: ComparisonTable, added: Mapping[tuple[str, str], str] | None = None
+    runs: Sequence[FinishedRun], table: ComparisonTable, evaluations: Mapping[tuple[str, str], str] | None = None
 ) -> Guess | None:
-    """Return what guessing reaches on the clips of the table's split. ``added`` is that of `EvaluatedRuns`.
+    """Return what guessing reaches on the clips of the table's split. ``evaluations`` are those of a `Selection`.
 
     None if a multi-label task is averaged with others, and if no run has stored labels that can be scored. Folds whose
     clips have none of the classes count neither here nor in the scores.
@@ -226,19 +232,18 @@ def guess_of(
     by_fold: dict[str, np.ndarray] = {}
     # A unimodal run has fewer clips if some lack its modality.
     for run in sorted(runs, key=lambda run: -getattr(run.result.primary_score(table.split), "count", 0)):
-        evaluation = (added or {}).get((run.directory, table.split), "")
-        path = clip_scores_path(evaluation) or f"{run.directory}/{OUTPUTS_FILE}"
-        if run.result.fold in by_fold or not run.directory or not exists(path):
+        if run.result.fold in by_fold or table.split not in run.result.scores:
             continue
-        if evaluation:
-            clips = read_clip_scores(path)
-            tasks = [clips.labelled(clips.outputs).get(task) for task in table.scored_tasks]
-        else:
-            tasks = [load_outputs(path, task, split=table.split).get(table.split) for task in table.scored_tasks]
-        labels = _joint_labels([outputs for outputs in tasks if outputs is not None])
+        evaluation = (evaluations or {}).get((run.directory, table.split), "")
+        try:
+            tasks, _ = read_outputs(run, table.scored_tasks, split=table.split, evaluation=evaluation)
+        except InputError:  # Another run may have the labels, and a note names the predictions that intervals lack.
+            continue
+        labels = _joint_labels([*tasks.values()])
         if labels is not None and (labels.ndim == 1 or labels.any()):
             by_fold[run.result.fold] = labels
-    return guess(list(by_fold.values()), table.metric, methods=len(table.rows)) if by_fold else None
+    methods = sum(not table.label(row).is_mostly_trained for row in table.rows)
+    return guess(list(by_fold.values()), table.metric, methods=methods) if by_fold else None
 
 
 def _joint_labels(tasks: Sequence[HeadOutputs]) -> np.ndarray | None:

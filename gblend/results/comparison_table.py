@@ -10,6 +10,7 @@ from collections import defaultdict
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from dataclasses import replace
 from operator import attrgetter
+from typing import Literal
 
 from gblend.errors import InputError
 from gblend.methods import method_of_row, method_order, modality_of_row
@@ -19,10 +20,11 @@ from gblend.results.noise import Spread, spread
 from gblend.results.paired_interval import ROUNDING
 from gblend.results.table import BASELINES, BEST_SINGLE, NAIVE, ComparisonTable, MethodRow
 from gblend.results.text_format import head_order
+from gblend.results.trained_scores import Exposure, compared_split, exposure_of, without_trained_scores
 from gblend.results.training_summary import TrainingSummary, summarize_training
 from gblend.runs.finished_runs import FinishedRun
 from gblend.runs.upgrades import metric_of, with_same_metric
-from gblend.schemas.heads import FUSED, branches_of, heads_by_task, select_task
+from gblend.schemas.heads import FUSED, branches_of, head_name, select_task, task_names
 from gblend.schemas.run import STACK, HeadScore, RunResult
 
 MIN_PREDICTED_FRACTION = 0.9
@@ -42,10 +44,13 @@ def comparison_tables(
     finished: Sequence[FinishedRun] = (),
     differences: Differences | None = None,
     search_baselines: Sequence[str] = (),
+    split: Literal["test", "val"] | None = None,
 ) -> tuple[ComparisonTable, ...]:
     """Compute the main table, and with several tasks one table for each task after it."""
     return tuple(
-        comparison_table(results, task, finished=finished, differences=differences, search_baselines=search_baselines)
+        comparison_table(
+            results, task, finished=finished, differences=differences, search_baselines=search_baselines, split=split
+        )
         for task in ("", *_task_names(results))
     )
 
@@ -57,11 +62,13 @@ def comparison_table(
     finished: Sequence[FinishedRun] = (),
     differences: Differences | None = None,
     search_baselines: Sequence[str] = (),
+    split: Literal["test", "val"] | None = None,
 ) -> ComparisonTable:
     """Compute the table of one task, or with an empty ``task`` of the only task or of all tasks together.
 
     ``finished`` has the settings and histories of the same runs, and ``differences`` reads their predictions.
     ``search_baselines`` are the further baselines of a search, whose differences are those of its primary predictor.
+    Scores on trained clips are left out. Without ``split``, the table is on test if it can be.
     """
     if not results:
         raise InputError("no run to compare; give at least one finished run")
@@ -71,10 +78,11 @@ def comparison_table(
             f"the runs are scored by different predictors ({', '.join(predictors)}); choose one with --predict-by"
         )
     tasks = _task_names(results)
-    results = with_same_metric([with_scores_of(task, result) for result in results])
+    split = split or compared_split(results)
+    with_trained = with_same_metric([with_scores_of(task, result) for result in results])
+    results = usable_scores_of(task, results)
+    metric = metric_of([*results, *with_trained], split)
     runs = _by_method(results)
-    split = "test" if any("test" in result.scores for result in results) else "val"
-    metric = metric_of(results, split)
     between = (differences or Differences()).between
     predictor = _primary if search_baselines else plain_predictor
     compared = {name: scores_by(predictor, own, split=split, task=task) for name, own in runs.items()}
@@ -94,7 +102,7 @@ def comparison_table(
         if BEST_SINGLE in controls and method in candidates and not modality_of_row(method):
             primary = scores_by(_primary, own, split=split, task=task)
             row = replace(row, gain_over_unimodal=between(primary, compared[controls[BEST_SINGLE]]))
-        rows.append(row)
+        rows.append(replace(row, exposure=_exposure([run for run in with_trained if run.method == method], task)))
     return ComparisonTable(
         task=task,
         tasks=tasks,
@@ -148,6 +156,18 @@ def _method_row(
     )
 
 
+def _exposure(runs: Sequence[RunResult], task: str) -> dict[str, Exposure]:
+    by_split = {
+        split: [
+            (run.fold, score, run.exposure.get(split, {}).get(head_name(task, run.primary)))
+            for run in runs
+            if (score := _primary_score(run, split)) is not None
+        ]
+        for split in ("val", "test")
+    }
+    return {split: exposure_of(scores) for split, scores in by_split.items() if scores}
+
+
 def _choose_controls(scores: Mapping[str, Scores], between: Subtract) -> dict[str, str]:
     """Return the best variant of each baseline that has one with a score."""
     variants: dict[str, dict[str, Scores]] = defaultdict(dict)
@@ -196,7 +216,12 @@ def _by_method(results: Sequence[RunResult]) -> dict[str, list[RunResult]]:
 
 def _task_names(results: Sequence[RunResult]) -> tuple[str, ...]:
     """Return the names of all tasks; none if there is only one."""
-    return tuple(task for task in heads_by_task(head for result in results for head in result.heads) if task)
+    return task_names(head for result in results for head in result.heads)
+
+
+def usable_scores_of(task: str, results: Sequence[RunResult]) -> list[RunResult]:
+    """Return the scores that the table of a task compares: in one metric, and without those on trained clips."""
+    return with_same_metric([with_scores_of(task, result) for result in without_trained_scores(results)])
 
 
 def with_scores_of(task: str, result: RunResult) -> RunResult:

@@ -16,6 +16,7 @@ from gblend.methods.average import Average
 from gblend.results.noise import Spread, spread
 from gblend.results.table import ComparisonTable
 from gblend.results.text_format import PREDICTOR_NAMES, capitalize, decimal, join_words, verb_form
+from gblend.results.trained_scores import without_trained_scores
 from gblend.schemas.heads import select_task
 from gblend.schemas.run import RunResult
 
@@ -35,7 +36,7 @@ class PredictorRow:
 
 def predictor_rows(results: Sequence[RunResult], table: ComparisonTable) -> tuple[PredictorRow, ...]:
     """Compute one row per method whose models have several heads. ``table`` compares the same runs."""
-    split = table.split
+    split, results = table.split, without_trained_scores(results)
     single_runs = {(run.fold, run.seed): run for run in results if run.method == table.best_single}
     runs: dict[str, list[RunResult]] = defaultdict(list)
     for run in sorted(results, key=lambda run: (run.seed, run.fold)):
@@ -77,6 +78,7 @@ def left_without(
     because they may be easier. Empty for runs that do not tell. ``modality_dropout`` is the setting of the runs.
     These scores are those of the training, and so of the central window.
     """
+    results = without_trained_scores(results)
     runs = [run for run in results if run.method == method and run.without and table.split in run.scores]
     if not runs:
         return ""

@@ -7,14 +7,14 @@ from contextlib import contextmanager
 
 import numpy as np
 
-from gblend.data.choose_window import CENTRAL, Views
 from gblend.data.clip_index import ClipIndex
 from gblend.data.fold_notes import fold_notes, rare_class_notes
 from gblend.errors import InputError, StoreError
 from gblend.process.progress import progress
 from gblend.results.differences import ClipPredictions, Scoring
+from gblend.results.table import ComparisonTable
 from gblend.runs.evaluation_files import SplitScores, clip_scores_path, evaluation_path
-from gblend.runs.finished_runs import FinishedRun
+from gblend.runs.finished_runs import FinishedRun, RunPredictions, load_predictions, read_outputs
 from gblend.runs.fold_clips import as_trained, open_as_run
 from gblend.runs.identity.dataset_location import find_dataset
 from gblend.runs.identity.run_files import ANNOTATIONS_FILE
@@ -40,7 +40,6 @@ class StoredPredictions:
         self,
         runs: Sequence[FinishedRun],
         *,
-        windows: Mapping[str, Views] | None = None,
         data: str = "",
         evaluations: Mapping[tuple[str, str], str] | None = None,
         clips: Mapping[str, ClipIndex] | None = None,
@@ -50,7 +49,6 @@ class StoredPredictions:
 
         Args:
             runs: The runs. No two have the same method, fold and seed.
-            windows: By split, the windows of the predictions. Default: the central one.
             data: The dataset of the runs, if it has moved.
             evaluations: By run directory and split, the JSON file of an evaluation in place of the run's own score.
             clips: By split, the clips of all runs, if the caller has them. A dataset does not list a holdout set.
@@ -60,7 +58,6 @@ class StoredPredictions:
         self._clips = clips or {}
         self._groups = groups
         self._runs = {(run.result.method, run.result.fold, run.result.seed): run for run in runs}
-        self._windows = windows or {}
         self._data = data
         self._indexes: dict[tuple[object, ...], ClipIndex | None] = {}
         self._why_no_predictions = ""
@@ -89,12 +86,14 @@ class StoredPredictions:
     def read(self, scoring: Scoring) -> ClipPredictions | None:
         """Return the predictions behind a score. None if they cannot be read, which `notes` then reports."""
         run = self._runs[scoring.method, scoring.fold, scoring.seed]
+        keys = [scoring.task] if scoring.task else list(heads_by_task(run.result.heads))
+        evaluation = self._evaluations.get((run.directory, scoring.split), "")
         try:
-            outputs, clip_ids = self._outputs(run, scoring)
+            outputs, clip_ids = read_outputs(run, keys, split=scoring.split, evaluation=evaluation)
         except InputError as error:
             self._why_no_predictions = self._why_no_predictions or str(error)
             return None
-        group_of = self._groups if (run.directory, scoring.split) in self._evaluations else None
+        group_of = self._groups if evaluation else None
         if group_of is None and (index := self.clips_of(run, scoring.split)) is not None:
             if _has_clips(index, outputs, clip_ids):
                 clip_ids = clip_ids or list(index.clip_ids)
@@ -158,23 +157,6 @@ class StoredPredictions:
         notes = fold_notes(data, info, run.result.fold, recipe=run.config.get("base_recipe", ""))
         return [*notes, *rare_class_notes([*filter(None, folds)], by_class)]
 
-    def _outputs(self, run: FinishedRun, scoring: Scoring) -> tuple[dict[str, HeadOutputs], Sequence[str]]:
-        """Return the outputs by task key, and the ids of their clips, which only evaluations store."""
-        keys = [scoring.task] if scoring.task else list(heads_by_task(run.result.heads))
-        views = self._windows.get(scoring.split, CENTRAL)
-        evaluation = "" if views == CENTRAL else evaluation_path(run.directory, scoring.split, views)
-        evaluation = self._evaluations.get((run.directory, scoring.split), evaluation)
-        path = clip_scores_path(evaluation) or f"{run.directory}/{OUTPUTS_FILE}"
-        if not run.directory or not exists(path):
-            raise InputError(f"{run.name} has no {path.removeprefix(f'{run.directory}/')}")
-        if evaluation:
-            stored = read_clip_scores(path)
-            return stored.labelled({key: stored.outputs[key] for key in keys}), stored.clip_ids
-        by_task = {key: load_outputs(path, key, split=scoring.split) for key in keys}
-        if not all(by_task.values()):
-            raise InputError(f"{path} has no predictions for {scoring.split}")
-        return {key: splits[scoring.split] for key, splits in by_task.items()}, ()
-
     def clips_of(self, run: FinishedRun, split: str) -> ClipIndex | None:
         """Return the clips of a run's split. None if they cannot be read, which `notes` then reports."""
         if split in self._clips:
@@ -187,6 +169,14 @@ class StoredPredictions:
                 self._indexes[key] = None
                 self.why_no_groups = self.why_no_groups or str(error)
         return self._indexes[key]
+
+
+def predictions_behind(
+    table: ComparisonTable, run: FinishedRun, evaluations: Mapping[tuple[str, str], str] | None
+) -> RunPredictions | None:
+    """Read the predictions behind a run's score in a table, given the evaluations that were selected for it."""
+    evaluation = (evaluations or {}).get((run.directory, table.split), "")
+    return load_predictions(run, split=table.split, task=table.task, evaluation=evaluation)
 
 
 def has_clips_of_run(run: FinishedRun, evaluation: SplitScores) -> bool:

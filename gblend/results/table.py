@@ -5,18 +5,19 @@ one for each task. A table compares methods by one metric, and knows which diffe
 """
 
 import math
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from typing import Any, Literal
 
-from gblend.data.choose_window import Views
+from gblend.data.choose_window import CENTRAL, Views
 from gblend.methods import Equal, Naive
 from gblend.results.differences import Difference
 from gblend.results.noise import Spread
-from gblend.results.text_format import views_text
+from gblend.results.score_label import ScoreLabel
+from gblend.results.trained_scores import Exposure
 from gblend.results.training_summary import TrainingSummary
 from gblend.schemas.heads import FUSED
 from gblend.schemas.run import STACK
-from gblend.scoring.head_metrics import MEAN_OF_TASKS, metric_text
+from gblend.scoring.head_metrics import MEAN_OF_TASKS
 from gblend.storage.documents import to_json
 
 NAIVE, EQUAL, BEST_SINGLE = Naive().name, Equal().name, "best single"
@@ -71,6 +72,8 @@ class MethodRow:
     """Of a joint model that can be recommended: its primary predictor minus the best unimodal model."""
     baseline_difference: Difference | None = None
     """To the table's ``baseline``, like `differences`."""
+    exposure: dict[str, Exposure] = field(default_factory=dict)
+    """By split, the clips of the primary score, also if it is left out because most of them are trained ones."""
 
     @property
     def is_mixed(self) -> bool:
@@ -103,7 +106,7 @@ class ComparisonTable:
     metric: str
     """Metric that methods are compared by (`gblend.scoring.head_metrics`)."""
     split: Literal["test", "val"]
-    """Split of the scores that are compared: val only if no run has a score on test."""
+    """Split of the scores that are compared: val only if no run has a usable score on test."""
     heads: tuple[str, ...]
     """Heads of all runs, then predictors that join heads, as far as they are primary for a run."""
     controls: dict[str, str]
@@ -153,31 +156,39 @@ class ComparisonTable:
             return "fold"
         return "run" if self.folds > 1 else "seed"
 
-    @property
-    def clips_text(self) -> str:
-        """`clips` for a sentence."""
-        return self._clips_text(self.clips, max(row.folds for row in self.rows))
+    def label(self, row: MethodRow | None = None, split: str = "") -> ScoreLabel:
+        """Return the label of a row's primary score, or without a row, of what all have. Default: the table's split."""
+        split = split or self.split
+        label = ScoreLabel(
+            split=split, task=self.task, tasks=self.tasks, metric=self.metric, windows=self.windows.get(split)
+        )
+        if row is None:
+            return replace(
+                label, clips=self.clips if split == self.split else 0, folds=max(each.folds for each in self.rows)
+            )
+        label = replace(label, predictor=row.predictor)
+        exposure = row.exposure.get(split)
+        return (
+            replace(label, clips=exposure.clips, folds=exposure.folds, trained=exposure.trained) if exposure else label
+        )
+
+    def train_label(self, row: MethodRow) -> ScoreLabel:
+        """Return the label of a row's score on training clips. A history has no score of all tasks together."""
+        training = row.training
+        return ScoreLabel(
+            split="train",
+            task=self.task,
+            tasks=self.tasks,
+            averages_tasks=bool(self.tasks) and not self.task and training.metric != MEAN_OF_TASKS,
+            predictor=FUSED if FUSED in row.val or FUSED in row.test else row.predictor,
+            metric=training.metric,
+            windows=CENTRAL if self.windows else None,
+            clips=round(training.clips),
+        )
 
     def clips_of(self, row: MethodRow) -> int:
-        """Return the number of clips behind the score of a row. Others may have more clips, or more folds."""
+        """Return the number of clips behind the score of a row, or 0. Others may have more clips, or more folds."""
         return row.fold_clips or row.clips[self.split]
-
-    def clips_text_of(self, row: MethodRow) -> str:
-        """Return `clips_of` for a sentence."""
-        return self._clips_text(self.clips_of(row), row.folds)
-
-    def _clips_text(self, clips: int, folds: int) -> str:
-        in_folds = f" in {'one fold' if folds == 1 else f'{folds} folds'}" if folds else ""
-        unit = "clip" if clips == 1 else "clips"
-        summed = " (sum over tasks)" if self.metric == MEAN_OF_TASKS else ""
-        windows = f" ({views_text(self.windows[self.split])})" if self.split in self.windows else ""
-        return f"{clips} {self.split} {unit}{in_folds}{summed}{windows}"
-
-    @property
-    def windows_text(self) -> str:
-        """A sentence on the windows behind the scores of each split; empty for features of whole clips."""
-        parts = [f"{split}, {views_text(views)}" for split, views in self.windows.items()]
-        return f"Scores per clip: {'; '.join(parts)}." if parts else ""
 
     @property
     def predictor_notes(self) -> list[str]:
@@ -197,10 +208,7 @@ class ComparisonTable:
     @property
     def metric_label(self) -> str:
         """The metric with the task it belongs to, for a sentence."""
-        metric = metric_text(self.metric)
-        if self.task:
-            return f"{self.task} {metric}"
-        return f"{metric} of {' and '.join(self.tasks)} together" if self.tasks else metric
+        return self.label().metric_text
 
     @property
     def scored_tasks(self) -> tuple[str, ...]:

@@ -6,23 +6,26 @@ The terminal shows what decides between methods; pages have all columns.
 import math
 from collections.abc import Iterable, Sequence
 from dataclasses import dataclass, replace
+from operator import attrgetter
 from typing import Literal
 
+from gblend.data.choose_window import CENTRAL
 from gblend.methods.names import short_name
 from gblend.results.differences import Difference
 from gblend.results.noise import Spread
 from gblend.results.predictor_scores import PredictorRow
+from gblend.results.score_label import TRAINED_CLIPS, ScoreLabel
+from gblend.results.selection import ViewScores
 from gblend.results.table import BASELINES, MIXED, NAIVE, ComparisonTable
 from gblend.results.text_format import PREDICTOR_NAMES, aligned_within, decimal, wrapped
-from gblend.results.views import ViewScores
 from gblend.schemas.heads import FUSED
 from gblend.schemas.run import STACK
 from gblend.scoring.head_metrics import ACCURACY, BALANCED_ACCURACY, metric_text
 
-Group = Literal["score", "predictor", "differences", "cost", "heads", "other heads", "metrics", "repeats"]
-"""What columns show: the primary score and its predictor, differences from baselines, the cost, the score of every
-head, those of the heads that are not primary in every row, further metrics of the primary predictor, or the number of
-seeds."""
+Group = Literal["score", "clips", "predictor", "differences", "cost", "heads", "other heads", "metrics", "repeats"]
+"""What columns show: the primary score, its clips and its predictor, differences from baselines, the cost, the score of
+every head, those of the heads that are not primary in every row, further metrics of the primary predictor, or the
+number of seeds."""
 
 TELLING = 0.05
 """Difference from which balanced accuracy is shown beside accuracy on the terminal. Pages always have both."""
@@ -72,7 +75,8 @@ def comparison_columns(table: ComparisonTable, baselines: Sequence[str] = BASELI
         others = {name: of for name, of in differences.items() if name not in (NAIVE, table.baseline)}
         differences = {short_name(table.baseline): [row.baseline_difference for row in rows], **others}
     return {
-        "score": [_column(f"{table.split} {table.metric_label}", (table.scores(row).get(row.primary) for row in rows))],
+        "score": [_column(table.label().title, (table.scores(row).get(row.primary) for row in rows))],
+        "clips": clip_columns(table, table.split),
         "predictor": [_text_column("predictor", (row.predictor for row in rows))],
         "differences": [
             _column(f"vs {name}", of_baseline, signed=True)
@@ -96,26 +100,51 @@ def comparison_columns(table: ComparisonTable, baselines: Sequence[str] = BASELI
     }
 
 
+def clip_columns(table: ComparisonTable, split: str, *, names_split: bool = False) -> list[Column]:
+    """Return the clips of each row if the rows differ in them, and the trained ones if there are any."""
+    labels = [table.label(row, split) for row in table.rows]
+    prefix = f"{split} " if names_split else ""
+    has_trained = any(label.trained for label in labels)
+    columns = []
+    if has_trained or len({label.clips for label in labels} - {0}) > 1:
+        columns.append(_text_column(f"{prefix}clips", (str(label.clips or "") for label in labels)))
+    if has_trained:
+        trained = (
+            "" if not label.clips else "unknown" if label.trained is None else str(label.trained) for label in labels
+        )
+        columns.append(_text_column(f"{prefix}{TRAINED_CLIPS}", trained))
+    return columns
+
+
 def verdict_columns(table: ComparisonTable, predictors: Sequence[PredictorRow]) -> list[Column]:
     """Return the columns below the verdict. Clips and epochs have one only if the methods differ in them."""
     rows = table.rows
     joining = STACK if table.joint_predictor == FUSED else table.joint_predictor
     joined = {row.method: row.scores[joining].mean for row in predictors if joining in row.scores}
     columns = [
-        _text_column("train", (decimal(row.training.score) if row.training.clips else "" for row in rows)),
-        _text_column(table.split, (decimal(row.plain_score) for row in rows)),
+        _text_column(_train_title(table), (decimal(row.training.score) if row.training.clips else "" for row in rows)),
+        _text_column(
+            table.split, ("" if table.label(row).is_mostly_trained else decimal(row.plain_score) for row in rows)
+        ),
         difference_column(table),
         _number_column(f"with {joining}", (joined.get(row.method, math.nan) for row in rows)),
         _number_column("cost", (row.training.cost for row in rows), 2),
         _text_column("runs at epoch 0", (str(row.training.runs_at_epoch_0 or "") for row in rows)),
     ]
-    for column in (
-        _number_column("epochs", (row.training.epochs for row in rows), 0),
-        _text_column("clips", (str(table.clips_of(row)) for row in rows)),
-    ):
-        if len({cell.text for cell in column.cells} - {""}) > 1:
-            columns.append(column)
-    return [column for column in columns if column.is_filled]
+    epochs = _number_column("epochs", (row.training.epochs for row in rows), 0)
+    if len({cell.text for cell in epochs.cells} - {""}) > 1:
+        columns.append(epochs)
+    return [column for column in [*columns, *clip_columns(table, table.split)] if column.is_filled]
+
+
+def _train_title(table: ComparisonTable) -> str:
+    titles = (table.train_label(row).title_beside(table.label()) for row in table.rows if row.training.clips)
+    return " or ".join(dict.fromkeys(titles))
+
+
+def _most_clips(table: ComparisonTable, split: str) -> ScoreLabel:
+    """Return the label of the row with the most clips. Columns have the counts that differ between the rows."""
+    return replace(max((table.label(row, split) for row in table.rows), key=attrgetter("clips")), trained=None)
 
 
 def difference_column(table: ComparisonTable) -> Column:
@@ -125,11 +154,13 @@ def difference_column(table: ComparisonTable) -> Column:
 
 def verdict_caption(table: ComparisonTable, guess: float | None) -> str:
     """Say what the scores of `verdict_columns` stand for."""
-    clips = table.clips_text_of(max(table.rows, key=table.clips_of))
+    label = _most_clips(table, table.split)
+    has_train = any(row.training.clips for row in table.rows)
+    train = " Train has the central window." if has_train and label.windows not in (None, CENTRAL) else ""
     guessing = "" if guess is None else f"; guessing scores {decimal(guess)}"
     return (
-        f"Mean {table.metric_label} on {clips}, by the fused or only head{guessing}. ± is a 95 % interval. Cost is "
-        "relative to naive training."
+        f"Mean {label.metric_text} on {label.clips_text}, by the fused or only head{guessing}.{train} ± is a 95 % "
+        "interval. Cost is relative to naive training."
     )
 
 
@@ -150,18 +181,30 @@ def same_seeds(table: ComparisonTable) -> bool:
     return len({row.seeds for row in table.rows}) == 1
 
 
+def scored_splits(table: ComparisonTable) -> list[str]:
+    """Return the table's split, and then the other one if a row has clips there."""
+    return [*dict.fromkeys([table.split, *(split for row in table.rows for split in row.exposure)])]
+
+
+def clips_caption(table: ComparisonTable, splits: Sequence[str]) -> str:
+    """Name the clips and the windows behind the scores on some splits. Empty if there are none."""
+    labels = [label for split in splits if (label := _most_clips(table, split)).clips]
+    differ = any(table.label(row, label.split).clips not in (0, label.clips) for label in labels for row in table.rows)
+    clips = " and ".join(label.clips_text for label in labels)
+    return f"Scores on {'up to ' if differ else ''}{clips}." if labels else ""
+
+
 def table_cells(table: ComparisonTable) -> list[list[str]]:
     """Return the titles of the columns that decide between methods, and then their cells, row by row."""
-    metric, every = metric_text(table.metric), comparison_columns(table)
+    every, splits = comparison_columns(table), scored_splits(table)
     shown = [
         *every["predictor"],
-        replace(every["score"][0], title=f"{table.split} {metric}"),
         *(
-            [_column(f"val {metric}", (row.val.get(row.primary) for row in table.rows))]
-            if table.split == "test"
-            else []
+            _column(table.label(split=split).short_title, (row.scores(split).get(row.primary) for row in table.rows))
+            for split in splits
         ),
         *_balanced(table),
+        *(column for split in splits for column in clip_columns(table, split, names_split=True)),
         every["cost"][0],
         *([] if same_seeds(table) else every["repeats"]),
     ]
@@ -171,15 +214,16 @@ def table_cells(table: ComparisonTable) -> list[list[str]]:
 
 
 def table_to_text(table: ComparisonTable, *, columns: int | None = None) -> str:
-    """Return `table_cells` aligned, with an explanation below them.
+    """Return `table_cells` aligned, with an explanation below them, and with several tasks, a title above.
 
     ``columns`` is the width of the terminal, at which text is wrapped. None: there is no terminal and no limit.
     """
     titles, *lines = table_cells(table)
     note = f"Mean and standard deviation (SD) over {table.repeat}s. " if table.min_seeds > 1 else ""
     note += "'cost' is relative to naive training, with probes and all models that a method builds on."
-    note = " ".join(filter(None, [note, table.windows_text, *table.predictor_notes]))
-    return f"{aligned_within(titles, lines, columns)}\n{wrapped(note, columns)}"
+    note = " ".join(filter(None, [clips_caption(table, scored_splits(table)), note, *table.predictor_notes]))
+    title = f"{table.metric_label}\n\n" if table.tasks else ""
+    return f"{title}{aligned_within(titles, lines, columns)}\n{wrapped(note, columns)}"
 
 
 def views_columns(

@@ -12,15 +12,16 @@ from typing import Any
 
 from gblend.config.settings import with_defaults
 from gblend.data.batches import steps_per_epoch
-from gblend.methods import Method, method_of_row
 from gblend.methods.baselines import EnsembleWithNaive
 from gblend.results.differences import plain_predictor
 from gblend.results.run_notes import has_diverged
+from gblend.runs.exposure import chosen_on_val, method_of_run
 from gblend.runs.finished_runs import FinishedRun
 from gblend.runs.trained_network import stored_inputs
 from gblend.schemas.heads import FUSED, branch_of, branches_of, task_key_of
 from gblend.schemas.run import HeadScore
 from gblend.scoring.compared_by import measured_by
+from gblend.scoring.head_metrics import ACCURACY, MEAN_OF_TASKS
 
 
 @dataclass(frozen=True, kw_only=True, slots=True)
@@ -40,6 +41,10 @@ class TrainingSummary:
     """Clips behind ``score``. A unimodal model has fewer if some lack its modality."""
     modalities: tuple[str, ...] = ()
     """Modalities of the joint model; empty if they are unknown."""
+    metric: str = ACCURACY
+    """That of ``score``. It differs from the table's if the history lacks that."""
+    chosen_on_val: tuple[str, ...] = ()
+    """What the clips of val have chosen in some of its runs, such as "the epoch"."""
 
 
 def summarize_training(
@@ -49,14 +54,14 @@ def summarize_training(
     by_method: dict[str, list[FinishedRun]] = {}
     for run in runs:
         by_method.setdefault(run.result.method, []).append(run)
-    heads = {head for run in runs if not _method(run).is_ensemble for head in branches_of(run.result.heads)}
+    heads = {head for run in runs if not method_of_run(run).is_ensemble for head in branches_of(run.result.heads)}
     modalities = {name: _modalities(own[0]) for name, own in by_method.items()}
     encoders = {name: len(modalities[name]) or len(heads - {FUSED}) or 1 for name in by_method}
     costs = {
         name: fmean(_encoder_epochs(run, encoders[name]) * _passes(run) for run in own)
         for name, own in by_method.items()
     }
-    by_steps = [own for own in by_method.values() if not _method(own[0]).has_solver]
+    by_steps = [own for own in by_method.values() if not method_of_run(own[0]).has_solver]
     usual = by_method[naive] if naive else min(by_steps, key=_all_passes, default=[])
     shortest = _all_passes(usual) if usual else fmean(map(_passes, runs))
     unit = costs[naive] if naive else max(encoders.values()) * shortest
@@ -66,16 +71,13 @@ def summarize_training(
             epochs=fmean(map(_allowed_epochs, own)) * _epoch_length(own, usual),
             score=fmean(_train_score(run, task, metric) for run in own),
             runs_at_epoch_0=sum(run.result.kept_epoch == 0 for run in own),
-            clips=fmean(sum(score.count for score in _train_scores(run, task)) for run in own),
+            clips=fmean(sum(score.count for score in _train_scores(run, task, metric)) for run in own),
             modalities=modalities[name],
+            metric=_train_metric(own[0], task, metric),
+            chosen_on_val=tuple(dict.fromkeys(part for run in own for part in chosen_on_val(run))),
         )
         for name, own in by_method.items()
     }
-
-
-def _method(run: FinishedRun) -> Method:
-    """The rows of a search are not named by their methods."""
-    return method_of_row(run.config.get("method", run.result.method))
 
 
 def _modalities(run: FinishedRun) -> tuple[str, ...]:
@@ -85,7 +87,7 @@ def _modalities(run: FinishedRun) -> tuple[str, ...]:
 
 def _encoder_epochs(run: FinishedRun, encoders: int) -> float:
     result = run.result
-    method = _method(run)
+    method = method_of_run(run)
     # The k unimodal branches and the fused one have 2 k encoders together.
     per_branch = 2 * encoders / (encoders + 1)
     steps = result.epochs * method.step_time(encoders) * encoders
@@ -103,7 +105,7 @@ def _passes(run: FinishedRun) -> int:
     result, settings = run.result, with_defaults(run.config)
     samples_of_one = (result.branch_epochs - result.borrowed_epochs) * result.train_clips
     is_refitted = settings["blend"]["refit_on"] != "none"  # Its ``train_clips`` include those of the second fit.
-    if samples_of_one > 0 and not _method(run).has_solver and not is_refitted:
+    if samples_of_one > 0 and not method_of_run(run).has_solver and not is_refitted:
         return max(1, round(result.train_samples / samples_of_one))
     return _passes_by(settings, run)
 
@@ -131,7 +133,7 @@ def _epoch_length(runs: Sequence[FinishedRun], usual: Sequence[FinishedRun]) -> 
 
 def _is_pretrained(run: FinishedRun) -> bool:
     """Whether the model has learned from the runs that it builds on. Probes only decide loss weights."""
-    method = _method(run)
+    method = method_of_run(run)
     if not run.result.borrowed_epochs or method.is_ensemble:
         return False
     return not method.estimates_weights or run.config.get("blend", {}).get("start") == "uni"
@@ -139,18 +141,24 @@ def _is_pretrained(run: FinishedRun) -> bool:
 
 def _allowed_epochs(run: FinishedRun) -> float:
     """A run that stops early has had the same chance as one that does not."""
-    if _method(run).has_solver:
+    if method_of_run(run).has_solver:
         return math.nan
     epochs = max(run.result.epochs, run.config.get("epochs", 0))
     return float(2 * epochs if _is_pretrained(run) else epochs)
 
 
 def _train_score(run: FinishedRun, task: str, metric: str) -> float:
-    values = [measured_by(score, metric).value for score in _train_scores(run, task)]
+    values = [score.value for score in _train_scores(run, task, metric)]
     return fmean(values) if values and not has_diverged(run) else math.nan
 
 
-def _train_scores(run: FinishedRun, task: str) -> list[HeadScore]:
+def _train_metric(run: FinishedRun, task: str, metric: str) -> str:
+    metrics = {score.metric for score in _train_scores(run, task, metric)} or {metric}
+    return MEAN_OF_TASKS if len(metrics) > 1 or metric == MEAN_OF_TASKS else metrics.pop()
+
+
+def _train_scores(run: FinishedRun, task: str, metric: str) -> list[HeadScore]:
     predictor = plain_predictor(run.result)
     scores = run.kept_train_scores.items()
-    return [score for head, score in scores if branch_of(head) == predictor and task in ("", task_key_of(head))]
+    own = [score for head, score in scores if branch_of(head) == predictor and task in ("", task_key_of(head))]
+    return [measured_by(score, run.metric if metric == MEAN_OF_TASKS else metric) for score in own]

@@ -40,6 +40,7 @@ After training:
     start_notes.py         notes that an earlier release has counted an untrained loss as generalization
     schedule_notes.py      notes that a run has ended inside its warm-up, or before its first milestone
     hardly_trained.py      tells from the loss weights whether ``stack`` predicts in place of the fused head
+    exposure.py            counts the trained clips of each score, and names what val has chosen
     run_output.py          builds the result, and writes the run
     finished_runs.py       reads the records of a run back, and trained_network.py its model
     evaluation.py          scores that model with several views, for evaluation_files.py

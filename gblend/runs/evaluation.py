@@ -5,6 +5,7 @@ were chosen on V when the run was trained, from central windows; a stack fitted 
 and the run would have two stacks. With the central window alone, the scores equal the run's own.
 """
 
+import json
 from collections.abc import Callable, Collection, Mapping, Sequence
 from dataclasses import dataclass, replace
 from typing import Literal
@@ -32,24 +33,25 @@ from gblend.data.stored_clip_dataset import StoredClipDataset
 from gblend.data.unread_audio import StartOfAudio, unread_audio_notes
 from gblend.data.wrong_color_notes import wrong_color_notes
 from gblend.errors import InputError
-from gblend.methods import find_method
 from gblend.networks import distributed
 from gblend.process.durations import PROGRESS_INTERVAL_S, Report, Timer
 from gblend.runs.evaluation_files import SplitScores, clip_scores_path, read_evaluation
+from gblend.runs.exposure import count_trained, refitted_splits
 from gblend.runs.finished_runs import FinishedRun, main_prediction, read_run
 from gblend.runs.fold_clips import FoldClips, clips_of_fold
 from gblend.runs.hidden_modalities import for_predictors, stand_in_notes
 from gblend.runs.identity.dataset_location import is_dataset_of
 from gblend.runs.identity.leaks import evaluation_leaks
-from gblend.runs.model_notes import notes_on_model
+from gblend.runs.identity.seen_clips import Mask
+from gblend.runs.model_notes import notes_on_predictions
 from gblend.runs.run_scores import scores_of_first_worker
 from gblend.runs.trained_network import TrainedNetwork, load_trained
 from gblend.schemas import DatasetInfo
-from gblend.schemas.heads import FUSED, branch_of, tasks_by_key
+from gblend.schemas.heads import FUSED, branch_of, head_name, task_key_of, tasks_by_key
 from gblend.schemas.run import HeadScore, RunResult
 from gblend.scoring.clip_scores import ClipScores, read_clip_scores, write_clip_scores
 from gblend.scoring.combine_heads import COMBINED, MaskedLogProbs
-from gblend.scoring.compared_by import chosen_metric
+from gblend.scoring.compared_by import chosen_metric, predicting_by
 from gblend.scoring.head_outputs import HeadOutputs, average_views, join_outputs, split_refit
 from gblend.scoring.predictors import choice_of, score_heads, score_predictors
 from gblend.scoring.unscored_classes import shown_mean, unscored_class_notes
@@ -75,6 +77,8 @@ class SplitData:
     annotations_file: str
     notes: tuple[str, ...]
     fold_clips: FoldClips
+    is_trained: Mask | None
+    """Which of ``clips`` the run or a source has trained on; None if that is unknown."""
 
 
 def open_evaluation(
@@ -90,6 +94,7 @@ def open_evaluation(
     without: Collection[str] = (),
     counts_unread_audio: bool = True,
     fold_clips: FoldClips | None = None,
+    predict_by: str | None = None,
 ) -> tuple[TrainedNetwork, SplitData]:
     """Load a finished run and open a split for it. Its labels are matched with the run's classes by name.
 
@@ -98,12 +103,13 @@ def open_evaluation(
     clips as for the run's own scores, or all clips if none has every modality. ``annotations_file`` names former
     labels and splits of the dataset, in place of its present ones. The modalities in ``without`` will be hidden from
     the model. ``counts_unread_audio`` may read every shard of the split. Workers get the ``fold_clips`` of the driver,
-    because they may not see the run's own dataset.
+    because they may not see the run's own dataset. ``predict_by`` replaces the run's main predictor.
     """
     info = read_dataset_info(data)
     if annotations_file:
         info = with_annotations(data, info, annotations_file)
     trained = replace(load_trained(run, info=info), precision=precision)
+    trained = replace(trained, result=predicting_by(trained.result, predict_by))
     inputs = trained.inputs
     config = trained.config
     require_compatible(info, inputs, data=data)
@@ -152,7 +158,7 @@ def open_evaluation(
     if trained.result.kept_epoch == 0:
         notes += ("The run returned to epoch 0, the fitted heads (--keep-epoch-0 of train).",)
     notes += tuple(stand_in_notes(trained, opened.clips.present, without))
-    notes += tuple(notes_on_model([finished], scored=[trained.result]))
+    notes += tuple(notes_on_predictions(finished, trained.result))
     for key, task in inputs.by_key.items():
         has_clip = np.array(count_classes(opened.clips.labels[key], len(task.classes))) > 0
         metric = "mAP" if task.kind == "multi" else shown_mean(chosen_metric(finished.config))
@@ -179,7 +185,16 @@ def open_evaluation(
     ).with_windows_of(inputs.features)
     clips.require_intact_tensors()
     notes += info.split_warnings
-    notes += _leak_notes(trained, clips, info, data=data, split=split, is_own=is_own)
+    leaks = evaluation_leaks(
+        trained.directory,
+        clips,
+        data=data,
+        split=split,
+        has_same_splits=is_own and trained.annotations_file in ("", info.annotations),
+        is_other_dataset=not is_own,
+        is_refitted=split in refitted_splits(finished),
+    )
+    notes += tuple(leaks.notes)
     if loader is not None:
         feed_from_loader({split: clips}, loader)
     return trained, SplitData(
@@ -192,24 +207,8 @@ def open_evaluation(
         annotations_file=info.annotations,
         notes=notes,
         fold_clips=chosen,
+        is_trained=leaks.is_trained[split],
     )
-
-
-def _leak_notes(
-    trained: TrainedNetwork, clips: StoredClipDataset, info: DatasetInfo, *, data: str, split: str, is_own: bool
-) -> tuple[str, ...]:
-    """Return notes that count the clips that the run or its sources have trained on."""
-    has_same_annotations = trained.annotations_file in ("", info.annotations)
-    notes = evaluation_leaks(
-        trained.directory,
-        clips,
-        data=data,
-        split=split,
-        has_same_splits=has_same_annotations and is_own,
-        is_other_dataset=not is_own,
-        is_refitted=split in trained.config.blend.refit_splits and find_method(trained.result.method).reads("refit_on"),
-    )
-    return tuple(notes)
 
 
 def _embedding_notes(trained: TrainedNetwork, info: DatasetInfo, views: Views) -> tuple[str, ...]:
@@ -264,6 +263,16 @@ def evaluate(
             ways |= {name: score for name, score in combined.items() if branch_of(name) in COMBINED}
         return ways
 
+    heads = scores_of_first_worker(lambda: score_heads(outputs), trained.model)
+    ways = scores_of_first_worker(score_ways, trained.model)
+    exposure = {}
+    if distributed.rank() == 0:
+        exposure = count_trained([*heads, *ways], outputs, data.is_trained, trained.choices)
+        if without:
+            combined = [name for name in ways if branch_of(name) in COMBINED]
+            asked = for_predictors(trained, outputs, without)
+            exposure |= count_trained(combined, asked, data.is_trained, trained.choices)
+    device = next(trained.model.parameters()).device
     return SplitScores(
         run=trained.directory,
         method=trained.result.method,
@@ -278,9 +287,10 @@ def evaluate(
         without=without,
         notes=data.notes,
         predict_by=trained.result.primary,
-        heads=scores_of_first_worker(lambda: score_heads(outputs), trained.model),
-        ways=scores_of_first_worker(score_ways, trained.model),
+        heads=heads,
+        ways=ways,
         annotations_file=data.annotations_file,
+        exposure=json.loads(distributed.broadcast_object(json.dumps(exposure), device=device)),
     )
 
 
@@ -294,6 +304,7 @@ def evaluate_ensemble(run: FinishedRun, members: Mapping[str, str], *, clips_out
     write_clip_scores(clips_out, clips, main_predictions(run.result, clips.outputs))
     choices = {key: choice_of(predictions, outputs.heads, key) for key, outputs in joined.items()}
     evaluations = [*map(read_evaluation, members.values())]
+    ways = score_predictors(clips.labelled(joined), choices)
     return replace(
         evaluations[0],
         without=tuple(dict.fromkeys(name for each in evaluations for name in each.without)),
@@ -302,8 +313,18 @@ def evaluate_ensemble(run: FinishedRun, members: Mapping[str, str], *, clips_out
         method=run.result.method,
         predict_by=run.result.primary,
         heads={},
-        ways=score_predictors(clips.labelled(joined), choices),
+        ways=ways,
+        exposure=_exposure_of_ensemble(ways, evaluations),
     )
+
+
+def _exposure_of_ensemble(names: Collection[str], members: Sequence[SplitScores]) -> dict[str, int]:
+    """Return the largest count of a member for each task. It is too low only if no member predicts all clips."""
+    exposure = {
+        name: max(each.exposure.get(head_name(task_key_of(name), each.predict_by), 0) for each in members)
+        for name in names
+    }
+    return exposure if any(exposure.values()) or all(each.exposure for each in members) else {}
 
 
 def main_predictions(result: RunResult, outputs: Mapping[str, HeadOutputs]) -> dict[str, MaskedLogProbs]:

@@ -5,7 +5,7 @@ SPLIT-10xcentre.clips.parquet   the scores of every clip (`gblend.scoring.clip_s
 """
 
 import re
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 
 from gblend.data.choose_window import Views
 from gblend.errors import InputError
@@ -51,6 +51,9 @@ class SplitScores:
     """Score per predictor, named like the heads; empty for a model with a single branch."""
     annotations_file: str = ""
     """Name of the table with the labels in the dataset directory; empty if it is unknown."""
+    exposure: dict[str, int] = field(default_factory=dict)
+    """Per head and predictor, how many clips of its score the run or a source has trained on. Empty if that is unknown,
+    as up to 0.17.0."""
 
     @property
     def primary_score(self) -> HeadScore | None:

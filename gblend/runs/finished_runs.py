@@ -1,6 +1,7 @@
 """Read the records and the stored predictions of finished runs, from a local path or any fsspec URL."""
 
 import json
+from collections.abc import Sequence
 from dataclasses import dataclass
 from typing import Any
 
@@ -12,6 +13,7 @@ from gblend.config.automatic_rules import HARDLY_TRAINED
 from gblend.config.versions import upgrade_settings
 from gblend.errors import InputError
 from gblend.methods.names import BUILT_IN
+from gblend.runs.evaluation_files import clip_scores_path
 from gblend.runs.identity.dataset_location import read_location
 from gblend.runs.identity.run_files import MEASURE_BY, PREDICT_BY, read_result
 from gblend.runs.run_scores import with_best_head_by
@@ -29,6 +31,7 @@ from gblend.schemas.run import (
     epoch_record,
     estimate_record,
 )
+from gblend.scoring.clip_scores import read_clip_scores
 from gblend.scoring.combine_heads import MaskedLogProbs
 from gblend.scoring.compared_by import as_compared, chosen_metric
 from gblend.scoring.head_outputs import HeadOutputs, load_outputs
@@ -51,6 +54,8 @@ class FinishedRun:
     """Records of ``weights.jsonl`` by epoch; empty if the method estimates no weights."""
     directory: str = ""
     """Run directory, for files that are only read when needed; empty for a run that was never written."""
+    metric: str = ""
+    """The metric that ``result`` is compared by, if its clips have one label. It also applies to its evaluations."""
 
     @property
     def kept_train_scores(self) -> dict[str, HeadScore]:
@@ -97,6 +102,7 @@ def read_run(
             history=tuple(sorted(map(epoch_record, read_lines(f"{base}/{HISTORY_FILE}")), key=lambda r: r.epoch)),
             estimates=tuple(sorted(map(estimate_record, read_lines(f"{base}/{WEIGHTS_FILE}")), key=lambda r: r.epoch)),
             directory=base,
+            metric=scored_by(result, metric),
         )
     except (json.JSONDecodeError, KeyError, TypeError, AttributeError) as error:
         raise InputError(f"{directory} was not written by this version of gblend ({error}); rerun it") from error
@@ -179,13 +185,32 @@ class RunPredictions:
     """Class of each clip or, for a multi-label task, which classes it has."""
 
 
-def load_predictions(run: FinishedRun, *, split: str, task: str = "") -> RunPredictions | None:
-    """Read the predictions of a run. None if it has stored none for this split."""
+def read_outputs(
+    run: FinishedRun, keys: Sequence[str], *, split: str, evaluation: str = ""
+) -> tuple[dict[str, HeadOutputs], Sequence[str]]:
+    """Return the outputs behind a score by task key, and the ids of their clips, which only evaluations store.
+
+    ``evaluation`` is the JSON file of one, in place of the run's own score. `InputError` is raised without outputs.
+    """
+    path = clip_scores_path(evaluation) or f"{run.directory}/{OUTPUTS_FILE}"
+    if not run.directory or not exists(path):
+        raise InputError(f"{run.name} has no {path.removeprefix(f'{run.directory}/')}")
+    if evaluation:
+        stored = read_clip_scores(path)
+        return stored.labelled({key: stored.outputs[key] for key in keys}), stored.clip_ids
+    by_task = {key: load_outputs(path, key, split=split) for key in keys}
+    if not all(by_task.values()):
+        raise InputError(f"{path} has no predictions for {split}")
+    return {key: splits[split] for key, splits in by_task.items()}, ()
+
+
+def load_predictions(run: FinishedRun, *, split: str, task: str = "", evaluation: str = "") -> RunPredictions | None:
+    """Read the predictions of a run, or of an evaluation as for `read_outputs`. None if none are stored."""
     try:
-        outputs = load_outputs(f"{run.directory}/{OUTPUTS_FILE}", task, split=split).get(split)
+        outputs, _ = read_outputs(run, [task], split=split, evaluation=evaluation)
     except ValueError:  # The run directory was copied without this file.
         return None
-    return None if outputs is None else predictions_of(run, outputs, task=task)
+    return predictions_of(run, outputs[task], task=task)
 
 
 def predictions_of(run: FinishedRun, outputs: HeadOutputs, *, task: str = "") -> RunPredictions:

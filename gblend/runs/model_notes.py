@@ -1,7 +1,9 @@
 """The notes on stored models, which every output with their scores takes from here. No run has stored them."""
 
 from collections.abc import Iterable, Sequence
+from dataclasses import replace
 
+from gblend.runs.exposure import fitted_predictor_notes
 from gblend.runs.finished_runs import FinishedRun
 from gblend.runs.flow_notes import flow_notes
 from gblend.runs.hardly_trained import LOW_SHARE
@@ -30,3 +32,8 @@ def notes_on_model(runs: Sequence[FinishedRun], *, scored: Iterable[RunResult] =
     """Return the notes on how some runs were trained, and on the predictors of the results that are ``scored``."""
     of_training = [*repeated_window_notes(runs), *flow_notes(runs), *start_notes(runs), *schedule_notes(runs)]
     return [*of_training, *hardly_trained_notes(runs), *stack_notes(scored)]
+
+
+def notes_on_predictions(run: FinishedRun, scored: RunResult) -> list[str]:
+    """Return the notes on a model that is evaluated by the predictor of ``scored``, which may not be its own."""
+    return [*notes_on_model([replace(run, result=scored)], scored=[scored]), *fitted_predictor_notes(run, scored)]

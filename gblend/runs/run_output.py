@@ -4,12 +4,14 @@ import time
 from dataclasses import replace
 
 from gblend.data.batches import passes_per_epoch
+from gblend.data.run_data import HOLDOUT_SPLIT
 from gblend.data.split import untrained_classes
 from gblend.networks import distributed
 from gblend.networks.checkpoint import save_checkpoint
 from gblend.runs.divergence import divergence_note
 from gblend.runs.dominant_clips import dominated_modality_notes
-from gblend.runs.identity.leaks import training_leaks
+from gblend.runs.exposure import count_trained
+from gblend.runs.identity.leaks import SplitLeaks, training_leaks
 from gblend.runs.identity.run_files import read_result
 from gblend.runs.identity.seen_clips import write_seen
 from gblend.runs.learning_check import beats_guessing
@@ -22,7 +24,8 @@ from gblend.schemas import run as files
 from gblend.schemas.heads import FUSED, head_names
 from gblend.schemas.run import MEAN, RunResult
 from gblend.scoring.compared_by import as_compared
-from gblend.scoring.head_outputs import save_outputs
+from gblend.scoring.head_outputs import HELDOUT, save_outputs
+from gblend.scoring.predictors import choice_of
 from gblend.storage.documents import to_json, write_json
 from gblend.training.snapshots import save_snapshots
 
@@ -59,7 +62,8 @@ def describe_run(run: RunSetup, trainer: Trainer | None) -> RunResult:
 def finished_result(run: RunSetup, trainer: Trainer | None, scores: RunScores) -> RunResult:
     """Return `describe_run` with the scores, the cost and the notes of a run that has ended."""
     result = describe_run(run, trainer)
-    notes = training_leaks(run.sources, run.scored_data, own=run.seen)
+    leaks = training_leaks(run.sources, run.scored_data, own=run.seen)
+    notes = [*leaks.notes]
     planned = run.data.audio_notes.get(run.spec.method)
     notes += long_audio_notes(run.spec.method, run.requested.input, run.data) if planned is None else planned
     notes += dominated_modality_notes(run.spec.method, run.data, fold=run.requested.fold)
@@ -87,6 +91,7 @@ def finished_result(run: RunSetup, trainer: Trainer | None, scores: RunScores) -
         scores=scores.scores,
         predictions=scores.predictions,
         without=scores.without,
+        exposure=_exposure(result, scores, leaks),
         unlabelled_clips={split: count for split, count in (run.data.unlabelled or {}).items() if count},
         branch_epochs=result.branch_epochs + borrowed_epochs,
         borrowed_epochs=borrowed_epochs,
@@ -94,6 +99,19 @@ def finished_result(run: RunSetup, trainer: Trainer | None, scores: RunScores) -
         notes=(*result.notes, *notes),
     )
     return as_compared(result, run.stored)
+
+
+def _exposure(result: RunResult, scores: RunScores, leaks: SplitLeaks) -> dict[str, dict[str, int]]:
+    predictions = scores.predictions
+    heldout = scores.outputs[HELDOUT]
+    choices = {key: choice_of(predictions, task.heads, key) for key, task in heldout.items()} if predictions else {}
+    exposure = {}
+    for split, is_trained in leaks.is_trained.items():
+        names = [*scores.scores.get(split, result.heads), *(predictions.scores.get(split, ()) if predictions else ())]
+        outputs = heldout if split == HOLDOUT_SPLIT else scores.outputs[split]
+        if counts := count_trained(names, outputs, is_trained, choices):
+            exposure[split] = counts
+    return exposure
 
 
 def write_run(out: str, run: RunSetup, trainer: Trainer | None, scores: RunScores | None, result: RunResult) -> None:

@@ -17,6 +17,13 @@ def as_compared(result: RunResult, settings: Mapping[str, Any]) -> RunResult:
     return with_metric(result if predictor is None else with_predictor(result, predictor), chosen_metric(settings))
 
 
+def predicting_by(result: RunResult, predictor: str | None) -> RunResult:
+    """Return the same run with the predictor that a user names, even a hardly trained fused head. None: its own."""
+    if predictor is None:
+        return result
+    return with_predictor(replace(result, hardly_trained_fused=result.hardly_trained_fused and "kept"), predictor)
+
+
 def with_predictor(result: RunResult, predictor: str) -> RunResult:
     """Return the same run, compared by another predictor.
 

@@ -25,9 +25,6 @@ from gblend.scoring.metrics import (
 ACCURACY, TOP5, MEAN_OF_TASKS = "accuracy", "top5", "mean"
 BALANCED_ACCURACY, F1 = "balanced_accuracy", "f1"
 
-METRICS = (ACCURACY, TOP5, BALANCED_ACCURACY, F1, "mAP", "mAUC", "d_prime", "LRAP")
-"""All metrics of one task."""
-
 CLASSES_FOR_TOP5 = 6
 """Smallest number of classes for top-5 accuracy. With fewer classes, nearly every prediction would be correct."""
 

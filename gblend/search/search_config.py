@@ -20,6 +20,7 @@ from gblend.errors import InputError
 from gblend.methods import find_method
 from gblend.runs.identity.dataset_location import DatasetLocation
 from gblend.schemas.checks import require
+from gblend.schemas.heads import task_names
 from gblend.search.cuts import default_first_cut
 from gblend.search.near_recipe import UNCUT_TRIALS, points_near_recipe
 from gblend.search.recipe_spaces import RECIPE_SPACES
@@ -85,6 +86,11 @@ class Search:
     """Whether the final comparison scales the paper's super-epochs to the length of the run."""
     settings_version: int = VERSION
     """That of the recipe when the search began (`gblend.config.versions`)."""
+
+    @property
+    def tasks(self) -> tuple[str, ...]:
+        """Names of all tasks. Empty if there is only one."""
+        return task_names(self.heads)
 
     def points_near_recipe(self, count: int) -> list[Sample]:
         """Return the first points of a search that `starts_from_recipe`."""

@@ -12,16 +12,18 @@ from collections.abc import Callable
 from contextlib import closing
 from dataclasses import replace
 from functools import cache
+from typing import Literal
 
 from gblend.config import ComputeConfig
 from gblend.data.choose_window import CENTRAL
 from gblend.results.answers import LACKS
 from gblend.results.comparison_table import comparison_tables
 from gblend.results.differences import Differences
+from gblend.results.score_limits import score_limits
+from gblend.results.score_records import add_evaluation
 from gblend.results.stored_predictions import StoredPredictions
 from gblend.results.table import ComparisonTable
 from gblend.results.text_format import decimal, with_interval
-from gblend.results.views import with_scores
 from gblend.runs.evaluation_files import clip_scores_path, read_evaluation
 from gblend.runs.identity.run_files import delete_ray_directories
 from gblend.runs.noisy_weights import noisy_weight_notes
@@ -33,7 +35,7 @@ from gblend.search.search_config import Search
 from gblend.search.trial_config import BEST_FILE
 from gblend.search.trial_files import RUN_DIRECTORY
 from gblend.search.trial_results import Trial
-from gblend.search.verdict import FinalResult, compare_rows
+from gblend.search.verdict import FinalResult, compare_rows, no_unseen_score
 from gblend.search.winner import Selection, final_runs
 from gblend.storage.documents import to_json, write_json
 from gblend.storage.files import exists
@@ -94,27 +96,32 @@ def compare_models(out: str, selection: Selection) -> FinalResult | None:
     runs = []
     files = {}
     notes: list[str] = []
+    split: Literal["test", "val"] = "test"
     for row, trial in trials.items():
         run = read_trial_run(trial, row=row)
         path = _scores_path(out, trial)
         scores = read_evaluation(path)
-        runs.append(replace(run, result=with_scores(run.result, scores)))
-        files[run.directory, scores.split] = path
+        runs.append(replace(run, result=add_evaluation(run, run.result, scores, path=path)))
+        split = "test" if scores.split == "test" else "val"
+        files[run.directory, split] = path
         notes += [note for note in scores.notes if note not in stack_notes([run.result])]
     notes += stack_notes(run.result for run in runs)  # One for both, whose stacks may differ.
     notes += noisy_weight_notes([read_trial_run(trial, row=f"trial {trial.number}") for trial in trials.values()])
     stored = StoredPredictions(runs, evaluations=files)
     with stored.reading() as read:
         results = [run.result for run in runs]
-        tables = comparison_tables(results, finished=runs, differences=Differences(read), search_baselines=[UNSEARCHED])
+        tables = comparison_tables(
+            results, finished=runs, differences=Differences(read), search_baselines=[UNSEARCHED], split=split
+        )
     labels = {row: f"trial {trial.number}: {method_text(trial.trial_config)}" for row, trial in trials.items()}
     labels[WINNER] += " (winner)"
+    labelled_tables = tuple(_with_labels(table, labels) for table in tables)
     return FinalResult(
         tables=tables,
-        labelled_tables=tuple(_with_labels(table, labels) for table in tables),
+        labelled_tables=labelled_tables,
         legend="Each row is the model that a trial has stored. Nothing was trained again.",
         headline=_headline(tables[0], selection),
-        facts=tuple(dict.fromkeys([*notes, *stored.notes(tables[0].split)])),
+        facts=tuple(dict.fromkeys([*score_limits(labelled_tables[0]), *notes, *stored.notes(split)])),
         has_new_seeds=False,
     )
 
@@ -128,7 +135,9 @@ def _headline(table: ComparisonTable, selection: Selection) -> str:
     found = table.row(WINNER)
     unsearched = table.row(UNSEARCHED)
     assert found is not None
-    score = f"{decimal(table.score(found))} {table.split} {table.metric_label}"
+    if table.label(found).is_mostly_trained:
+        return no_unseen_score(table)
+    score = f"{decimal(table.score(found))} {table.label().title}"
     if selection.keeps_recipe:
         return f"The search keeps the recipe's own schedule, whose model reaches {score} with one seed."
     if unsearched is None:

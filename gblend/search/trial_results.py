@@ -16,6 +16,7 @@ import pyarrow as pa
 import pyarrow.parquet as pq
 
 from gblend.errors import InputError, JobError
+from gblend.results.score_label import ScoreLabel
 from gblend.search.sampling import Point
 from gblend.search.trial_config import TrialConfig
 from gblend.storage.documents import finite_or_null
@@ -161,6 +162,12 @@ def best_so_far(trials: Sequence[Trial]) -> Trial | None:
     """
     others = [trial for trial in trials if trial.state in ("running", "stopped") and trial.reached]
     return best_trial(trials) or max(others, key=lambda t: (t.state == "running", t.objective, -t.number), default=None)
+
+
+def objective_label(trials: Sequence[Trial], tasks: Sequence[str]) -> ScoreLabel:
+    """Return what the objective of a search is a score of, given the names of its tasks if it has several."""
+    metric = next((trial.metric for trial in trials if trial.metric), "objective")
+    return ScoreLabel(split=scored_split(trials), tasks=tasks, metric=metric)
 
 
 def scored_split(trials: Iterable[Trial]) -> str:

@@ -9,10 +9,9 @@ from gblend.config.settings import config_at, setting_of
 from gblend.methods import find_method
 from gblend.methods.planning import METHOD_SETTINGS
 from gblend.results.text_format import aligned, decimal
-from gblend.scoring.head_metrics import metric_text
 from gblend.search.point_text import method_text, setting_name, value_text
 from gblend.search.race import RECIPE_TRIAL
-from gblend.search.trial_results import Trial, scored_split
+from gblend.search.trial_results import Trial, objective_label
 
 BEST_ROWS = 10
 """A longer search shows only this number of its best trials, and always its first trial and its winner."""
@@ -23,15 +22,15 @@ STATES = ("finished", "stopped", "running", "failed")
 """In the order of the rows. The score of a trial that has not finished is one of an earlier epoch."""
 
 
-def trial_table(trials: Sequence[Trial], recipe: TrainConfig, *, winner: Trial) -> str:
+def trial_table(trials: Sequence[Trial], recipe: TrainConfig, *, winner: Trial, tasks: Sequence[str] = ()) -> str:
     """Return a row for each trial, the best first, with a column for each setting that varies."""
     ranked = sorted(trials, key=_rank)
     always = (RECIPE_TRIAL, winner.number)
     shown = ranked[:BEST_ROWS] + [trial for trial in ranked[BEST_ROWS:] if trial.number in always]
     settings = _varying_settings(trials, recipe)
-    metric = metric_text(next((trial.metric for trial in trials if trial.metric), "objective"))
+    label = objective_label(trials, tasks)
     titles = ["trial", "method", *map(setting_name, settings), "state", "epochs"]
-    titles += [f"{scored_split(trials)} {metric}", "branch epochs", "s"]
+    titles += [label.short_title, "branch epochs", "s"]
     rows = [
         [
             str(trial.number),
@@ -45,7 +44,7 @@ def trial_table(trials: Sequence[Trial], recipe: TrainConfig, *, winner: Trial) 
         ]
         for trial in shown
     ]
-    table = aligned(titles, rows)
+    table = f"{label.metric_text}\n\n" * bool(tasks) + aligned(titles, rows)
     if len(shown) < len(trials):
         return f"{table}\nThese are {len(shown)} of {len(trials)} trials; the report and trials.parquet have all."
     return table

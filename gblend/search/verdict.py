@@ -13,21 +13,23 @@ from gblend.results.class_coverage import class_coverage_notes
 from gblend.results.comparison_table import comparison_tables
 from gblend.results.differences import Difference, Differences, scores_by, with_predictors
 from gblend.results.run_notes import has_diverged
+from gblend.results.score_limits import score_limits
 from gblend.results.stored_predictions import StoredPredictions
 from gblend.results.table import ComparisonTable, MethodRow
 from gblend.results.text_format import decimal, seeds_text, with_interval
+from gblend.results.trained_scores import without_trained_scores
 from gblend.runs.finished_runs import read_run
 from gblend.runs.model_notes import hardly_trained_notes
 from gblend.runs.noisy_weights import noisy_weight_notes
 from gblend.runs.schedule_notes import schedule_notes
 from gblend.schemas.heads import FUSED, branches_of
 from gblend.schemas.run import BEST_HEAD, MEAN, STACK, RunResult
-from gblend.scoring.head_metrics import metric_text
 from gblend.search.choice_without_race import Choice
 from gblend.search.final_comparison import EQUAL, PAPER_SCHEDULE, RECIPE, UNSEARCHED, WINNER, paper_label
 from gblend.search.point_text import with_point
 from gblend.search.race import AS_GOOD, RECIPE_TRIAL
 from gblend.search.trial_config import BEST_FILE, CHEAPEST_FILE
+from gblend.search.trial_results import objective_label
 from gblend.search.winner import Selection
 
 BASELINES = {PAPER_SCHEDULE: "the paper's schedule", EQUAL: label_of_row(EQUAL)}
@@ -68,8 +70,12 @@ def compare_rows(directories: Mapping[str, Sequence[str]]) -> FinalResult | None
     with stored.reading() as read:
         differences = Differences(read)
         baselines = (UNSEARCHED, PAPER_SCHEDULE)
-        tables = comparison_tables(results, finished=finished, differences=differences, search_baselines=baselines)
-        better = better_predictors(results, differences, split=tables[0].split)
+        # Val has chosen the winner, so it cannot stand in for a test split of trained clips.
+        split = "test" if any("test" in result.scores for result in results) else "val"
+        tables = comparison_tables(
+            results, finished=finished, differences=differences, search_baselines=baselines, split=split
+        )
+        better = better_predictors(without_trained_scores(results), differences, split=split)
     labels = {row: row for row in runs} | {PAPER_SCHEDULE: paper_label(runs[PAPER_SCHEDULE][0].config)}
     diverged = [
         f"'{labels[row]}' has diverged in {count} of {len(of_row)} runs, which lower its mean."
@@ -81,12 +87,14 @@ def compare_rows(directories: Mapping[str, Sequence[str]]) -> FinalResult | None
     of_runs = [*noisy_weight_notes(distinct), *hardly_trained_notes(distinct), *schedule_notes(distinct)]
     of_clips = [*stored.notes(tables[0].split), *class_coverage_notes(finished)]
     others = {row: name for row, name in BASELINES.items() if directories.get(row) != directories[WINNER]}
+    labelled_tables = tuple(_for_readers(table, labels, directories) for table in tables)
+    limits = score_limits(labelled_tables[0])
     return FinalResult(
         tables=tables,
-        labelled_tables=tuple(_for_readers(table, labels, directories) for table in tables),
+        labelled_tables=labelled_tables,
         legend=_legend(labels),
         headline=_against_no_search(tables[0], is_same=directories[WINNER] == directories.get(UNSEARCHED)),
-        facts=(*compare_with(tables[0], WINNER, others), *better, *diverged, *of_runs, *of_clips),
+        facts=(*limits, *compare_with(tables[0], WINNER, others), *better, *diverged, *of_runs, *of_clips),
     )
 
 
@@ -106,12 +114,12 @@ def _for_readers(
     return replace(table, rows=tuple(joined))
 
 
-def verdict(selection: Selection | None, final: FinalResult | None) -> list[str]:
-    """Return all sentences, the most important one first."""
+def verdict(selection: Selection | None, final: FinalResult | None, *, tasks: Sequence[str] = ()) -> list[str]:
+    """Return all sentences, the most important one first. ``tasks`` are their names, if there are several."""
     if selection is None:
         return ["No trial was finished."]
     headline, facts = ("", ()) if final is None else (final.headline, final.facts)
-    return [*filter(None, [headline, _winner_text(selection), *facts, _cheapest_text(selection)])]
+    return [*filter(None, [headline, _winner_text(selection, tasks), *facts, _cheapest_text(selection)])]
 
 
 def compare_with(table: ComparisonTable, method: str, baselines: Mapping[str, str]) -> list[str]:
@@ -152,11 +160,18 @@ def _best_on_val(runs: Sequence[RunResult], names: Sequence[str]) -> str:
     return max(scored, key=lambda name: fmean(run.scores["val"][name].value for run in runs), default="")
 
 
+def no_unseen_score(table: ComparisonTable) -> str:
+    """Return the headline for a winner whose final score is left out."""
+    return f"The winner has no score on unseen clips of {table.split}, so what the search has gained is unknown."
+
+
 def _against_no_search(table: ComparisonTable, *, is_same: bool) -> str:
     found, unsearched = table.row(WINNER), table.row(UNSEARCHED)
     assert found is not None
+    if table.label(found).is_mostly_trained:
+        return no_unseen_score(table)
     seeds = seeds_text(len(found.seeds), "new seed")
-    score = f"{decimal(table.score(found))} {table.split} {table.metric_label} with {seeds}"
+    score = f"{decimal(table.score(found))} {table.label().title} with {seeds}"
     if unsearched is None:
         return f"The winner reaches {score}. The command of the search adds the comparison with no search."
     if is_same:
@@ -179,11 +194,11 @@ def _difference_text(difference: Difference) -> str:
     )
 
 
-def _winner_text(selection: Selection) -> str:
+def _winner_text(selection: Selection, tasks: Sequence[str]) -> str:
     winner = selection.winner
     race = selection.race
     choice = selection.choice
-    scored = f"{metric_text(winner.metric)} on {winner.split}"
+    scored = f"{objective_label([winner], tasks).metric_text} on {winner.split}"
     if selection.keeps_recipe:
         why = "No trial has been compared with the recipe's schedule yet"
         if race is not None:

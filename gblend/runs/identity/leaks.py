@@ -1,4 +1,4 @@
-"""Notes on scored clips that a run or one of its sources has trained on. Losses and scores on them are too good.
+"""Finds the scored clips that a run or one of its sources has trained on. Losses and scores on them are too good.
 
 A source is the run of ``init``, or a run whose encoder has made embeddings. There is a function for each way to score:
 `training_leaks` for the splits of a run, `evaluation_leaks` for a split of any dataset, and `file_leaks` for files.
@@ -46,10 +46,43 @@ class FileLeaks:
     """Which of the clips of some labelled files a run or its sources have trained on."""
 
     is_seen: Mask
+    is_trained: Mask | None
+    """As in `SplitLeaks`. Clips of a holdout set were seen, and not trained on."""
     note: str
     """Names the files of these clips; empty if there are none."""
     doubts: tuple[str, ...]
     """Notes on the files for which that cannot be decided."""
+
+
+@dataclass(frozen=True, kw_only=True, slots=True, eq=False)
+class SplitLeaks:
+    """Which clips of some splits a run or its sources have trained on."""
+
+    is_trained: dict[str, Mask | None]
+    """By split. None if no clip is known to be trained, but some may be."""
+    notes: list[str]
+
+
+@dataclass(frozen=True, kw_only=True, slots=True, eq=False)
+class _Trained:
+    """The clips of a split that one run has trained on. Those that it held out have trained no parameter."""
+
+    mask: Mask
+    may_be_more: bool
+
+    @classmethod
+    def of(cls, matches: Matches, was_held_out: Mask) -> "_Trained":
+        doubtful = matches.same_samples | matches.same_origin | matches.same_name | matches.incomparable
+        return cls(mask=matches.same & ~was_held_out, may_be_more=bool(np.any(doubtful & ~was_held_out)))
+
+    @classmethod
+    def unknown(cls, clips: ScoredClips) -> "_Trained":
+        return cls(mask=np.zeros(len(clips.uris), bool), may_be_more=True)
+
+
+def _by_any_run(runs: Sequence[_Trained], *, clips: int) -> Mask | None:
+    mask = np.any([np.zeros(clips, bool), *(run.mask for run in runs)], axis=0)
+    return None if not mask.any() and any(run.may_be_more for run in runs) else mask
 
 
 def seen_by(run: str, *, data: str = "") -> list[SeenClips]:
@@ -95,34 +128,41 @@ def seen_by_sources(loaded: RunData, *, init: str, data: str) -> list[SeenClips]
     return list(by_run.values())
 
 
-def training_leaks(sources: Sequence[SeenClips], loaded: RunData, *, own: SeenClips | None = None) -> list[str]:
-    """Return notes on the seen clips among those that measure O and G or a score of a run.
+def training_leaks(sources: Sequence[SeenClips], loaded: RunData, *, own: SeenClips | None = None) -> SplitLeaks:
+    """Find the seen clips among those that measure O and G or a score of a run.
 
     Without ``own``, copies of the run's own training clips are not looked for.
     """
     sets = dict(loaded.splits)
     if not loaded.trains_on_heldout:
         sets = {HOLDOUT_SPLIT: loaded.heldout, **sets}
+    stored = {name: clips for name, clips in sets.items() if isinstance(clips, StoredClipDataset)}
     scored = {}
-    for name, clips in sets.items():
-        checks_own = own is not None and name != HOLDOUT_SPLIT
-        if isinstance(clips, StoredClipDataset) and (sources or checks_own):
+    for name, clips in stored.items():
+        if sources or (own is not None and name != HOLDOUT_SPLIT):
             scored[name] = identify_stored_clips(clips, [*sources, own or SeenClips()])
     notes = []
+    trained: dict[str, list[_Trained]] = {name: [] for name in stored}
     for name, clips in scored.items():
         if own is not None and name != HOLDOUT_SPLIT:
-            notes += _copy_notes(own.match(clips), clips, split=name)
+            matches = own.match(clips)
+            notes += _copy_notes(matches, clips, split=name)
+            trained[name].append(_copies(matches, own.was_held_out(clips) if matches.same.any() else matches.same))
     for source in sources:
-        notes += _source_notes(source, scored)
-    return notes
+        of_source, by_split = _source_leaks(source, scored)
+        notes += of_source
+        for name, of_split in by_split.items():
+            trained[name].append(of_split)
+    is_trained = {name: _by_any_run(runs, clips=len(stored[name].index)) for name, runs in trained.items()}
+    return SplitLeaks(is_trained=is_trained, notes=notes)
 
 
-def search_leaks(data: str, config: TrainConfig, basis: DataBasis | None) -> list[str]:
-    """Return the notes of a search that its plan lacks, which checks only ``init``. Its trials do not get test."""
+def search_leaks(data: str, config: TrainConfig, basis: DataBasis | None, *, init: str) -> SplitLeaks:
+    """Find the seen clips of a search. Its plan checks only ``init``, and its trials do not get test."""
     loaded = load_run_data(data, config, basis=basis)
     assert loaded.inputs is not None, "the clips come from a dataset directory"
     loaded = replace(loaded, inputs=loaded.inputs.with_encoders(data))
-    return training_leaks(seen_by_sources(loaded, init="", data=data), loaded, own=seen_in_training(loaded, ()))
+    return training_leaks(seen_by_sources(loaded, init=init, data=data), loaded, own=seen_in_training(loaded, ()))
 
 
 def evaluation_leaks(
@@ -134,8 +174,8 @@ def evaluation_leaks(
     has_same_splits: bool,
     is_other_dataset: bool,
     is_refitted: bool,
-) -> list[str]:
-    """Return notes on the seen clips of a split of the dataset ``data``.
+) -> SplitLeaks:
+    """Find the seen clips of a split of the dataset ``data``.
 
     ``has_same_splits``: that is the dataset of the run, with the splits of its training. ``is_refitted``: the run was
     also trained on its own split of this name.
@@ -143,7 +183,14 @@ def evaluation_leaks(
     own, *sources = seen_by(run, data=data)
     scored = identify_stored_clips(clips, [own, *sources])
     matches = own.match(scored)
+    was_held_out = own.was_held_out(scored)
     notes = []
+    if has_same_splits and (split == "train" or is_refitted):
+        trained = [_Trained(mask=~was_held_out, may_be_more=False)]
+    elif not own.is_known:
+        trained = [_Trained.unknown(scored)]
+    else:
+        trained = [_copies(matches, was_held_out) if has_same_splits else _Trained.of(matches, was_held_out)]
     if has_same_splits and split == "train":
         notes.append("The run was trained on these clips, so its scores are too high.")
     elif is_refitted and (has_same_splits or matches.same.any()):
@@ -163,11 +210,13 @@ def evaluation_leaks(
             )
         notes += _doubts("the run", matches, scored, kind=f"{split} clips")
     for source in sources:
-        notes += _source_notes(source, {split: scored})
+        of_source, by_split = _source_leaks(source, {split: scored})
+        notes += of_source
+        trained.append(by_split[split])
     if is_other_dataset:  # Within one dataset, files of one name are different recordings.
         labelled = replace(scored, labels=label_texts(clips.index.labels, clips.tasks))
         notes += _namesake_notes([own, *sources], labelled, kind=f"{split} clips")
-    return notes
+    return SplitLeaks(is_trained={split: _by_any_run(trained, clips=len(scored.uris))}, notes=notes)
 
 
 def file_leaks(run: str, clips: ScoredClips) -> FileLeaks:
@@ -188,7 +237,12 @@ def file_leaks(run: str, clips: ScoredClips) -> FileLeaks:
             doubts.append(f"Whether {name} was trained on some of these files is unknown: its dataset is gone.")
         doubts += _doubts(name, of_run, clips, kind="clips", without=is_seen)
     doubts += _namesake_notes(runs, clips, kind="clips")
-    return FileLeaks(is_seen=is_seen, note=note, doubts=tuple(doubts))
+    trained = [
+        _Trained.of(of_run, seen.was_held_out(clips)) if seen.is_known else _Trained.unknown(clips)
+        for seen, of_run in zip(runs, matches, strict=True)
+    ]
+    is_trained = _by_any_run(trained, clips=len(clips.uris))
+    return FileLeaks(is_seen=is_seen, is_trained=is_trained, note=note, doubts=tuple(doubts))
 
 
 def _namesake_notes(runs: Sequence[SeenClips], clips: ScoredClips, *, kind: str) -> list[str]:
@@ -217,6 +271,12 @@ def _namesake_notes(runs: Sequence[SeenClips], clips: ScoredClips, *, kind: str)
     return notes
 
 
+def _copies(matches: Matches, was_held_out: Mask) -> _Trained:
+    """Return the trained clips in another split of the same dataset, where only the doubts of `_copy_notes` count."""
+    may_be_more = bool(np.any(matches.same_samples | matches.same_origin))
+    return _Trained(mask=matches.same & ~was_held_out, may_be_more=may_be_more)
+
+
 def _copy_notes(matches: Matches, clips: ScoredClips, *, split: str) -> list[str]:
     """Return notes on copies of training clips in another split of the same dataset, where most names repeat."""
     notes = []
@@ -239,25 +299,27 @@ def _origin_notes(run: str, mask: Mask, clips: ScoredClips, *, kind: str) -> lis
     ]
 
 
-def _source_notes(source: SeenClips, sets: Mapping[str, ScoredClips]) -> list[str]:
-    """Return notes on the clips of these sets, given by their names, that a source has trained on."""
+def _source_leaks(source: SeenClips, sets: Mapping[str, ScoredClips]) -> tuple[list[str], dict[str, _Trained]]:
+    """Find the clips of these sets, given by their names, that a source has trained on. Notes on them come first."""
     run = f"source run {source.run}"
     if not source.is_known:
-        return [f"The {run} may have trained on holdout, val or test clips; checking that needs its dataset."]
-    leaks, doubts = {}, []
+        note = f"The {run} may have trained on holdout, val or test clips; checking that needs its dataset."
+        return [note], {name: _Trained.unknown(clips) for name, clips in sets.items()}
+    leaks, doubts, trained = {}, [], {}
     for name, clips in sets.items():
         matches, was_held_out = source.match(clips), source.was_held_out(clips)
-        if count := np.sum(matches.same & ~was_held_out):
+        trained[name] = _Trained.of(matches, was_held_out)
+        if count := trained[name].mask.sum():
             leaks[name] = f"{count} of the {len(clips.uris)} {name} clips"
         doubts += _doubts(f"the {run}", matches, clips, kind=f"{name} clips", without=was_held_out)
     if not leaks:
-        return doubts
+        return doubts, trained
     effects = []
     if HOLDOUT_SPLIT in leaks:
         effects.append("O and G are wrong")
     if leaks.keys() - {HOLDOUT_SPLIT}:
         effects.append("scores are too high")
-    return [f"The {run} has trained on {', '.join(leaks.values())}, so {' and '.join(effects)}.", *doubts]
+    return [f"The {run} has trained on {', '.join(leaks.values())}, so {' and '.join(effects)}.", *doubts], trained
 
 
 def _doubts(run: str, matches: Matches, clips: ScoredClips, *, kind: str, without: Mask | None = None) -> list[str]:
