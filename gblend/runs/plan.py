@@ -321,7 +321,7 @@ def _describe_source(loaded: RunData, config: TrainConfig, data: str) -> tuple[s
     """Return `Plan.start`, and notes on the clips that the source run has trained on."""
     start = start_model(loaded, config, seed=0)
     assert loaded.inputs is not None
-    leaks = training_leaks(seen_by(config.init, data=data), loaded)
+    leaks = training_leaks(seen_by(config.init, data=data), loaded).notes
     return describe_start(start, config, loaded.inputs.with_encoders(data)), leaks
 
 

@@ -48,6 +48,8 @@ class EvaluationTask:
     """The dataset's table of labels and splits; empty for its present one."""
     fold_clips: FoldClips | None = None
     """The clips of the run's fold in ``data``, once the driver has found them."""
+    predict_by: str | None = None
+    """The main predictor; None for that of the run."""
 
     @property
     def title(self) -> str:
@@ -83,6 +85,7 @@ class EvaluationTask:
             without=self.without,
             counts_unread_audio=counts_unread_audio,
             fold_clips=self.fold_clips,
+            predict_by=self.predict_by,
         )
 
 
