@@ -10,6 +10,7 @@ from dataclasses import dataclass
 import numpy as np
 import pyarrow as pa
 
+from gblend.config.settings import with_defaults
 from gblend.data.annotations import (
     DRAWN_FOLDS,
     fold_names,
@@ -29,7 +30,9 @@ from gblend.runs.identity.run_files import ANNOTATIONS_FILE
 from gblend.runs.identity.same_splits import heldout_ids, require_same_draw, splits_by_id
 from gblend.runs.trained_network import stored_inputs
 from gblend.schemas import DatasetInfo
+from gblend.schemas.heads import task_key_of
 from gblend.schemas.run import OUTPUTS_FILE
+from gblend.schemas.tables import pc
 from gblend.schemas.task import class_names, decode_tasks
 from gblend.scoring.head_outputs import HELDOUT, load_outputs
 from gblend.storage.dataset_files import read_dataset_info
@@ -80,6 +83,8 @@ def clips_of_fold(
         own = _own_annotations(run)
     except (InputError, StoreError, OSError) as error:
         return _without_dataset(run, data, table, info, split=split, why=str(error))
+    if _are_other_rows(own, table, fold):
+        return _as_other_rows(fold, given=len(table))
     has_folds = _has_same_folds(own, table, fold)
     if other := _as_other_clips(own["clip_id"].to_pylist(), _labels_of(own), table, fold=fold, has_folds=has_folds):
         return other
@@ -136,6 +141,8 @@ def _without_dataset(
     cells = _fold_cells(clips, fold)
     has_column = value in cells and len(fold_names(cells)) >= 3
     has_folds = has_column or (info is not None and bool(DRAWN_FOLDS.fullmatch(column)))
+    if has_folds and _may_be_other_rows(run, heldout, clips, has_column=has_column):
+        return _as_other_rows(fold, given=len(clips))
     labels = _heldout_labels(run, heldout)
     if heldout and (other := _as_other_clips(heldout, labels, clips, fold=fold, has_folds=has_folds)):
         return other
@@ -152,6 +159,45 @@ def _without_dataset(
 
 def _doubt(fold: str, why: str) -> str:
     return f"The clips of the run's fold {fold} cannot be chosen, so it may have trained on some of these: {why}."
+
+
+def _are_row_numbers(clips: pa.Table) -> bool:
+    """Whether the ids are exactly 0 to N - 1, with or without leading zeros."""
+    ids = clips["clip_id"]
+    if not pc.all(pc.match_substring_regex(ids, "^[0-9]{1,18}$")).as_py():
+        return False
+    return np.array_equal(np.sort(ids.cast(pa.int64()).to_numpy()), np.arange(len(clips)))
+
+
+def _are_other_rows(own: pa.Table, clips: pa.Table, fold: str) -> bool:
+    """Whether only row numbers relate two tables of different lengths. If both are sorted, their labels agree, too."""
+    if len(own) == len(clips) or not _are_row_numbers(own) or not _are_row_numbers(clips):
+        return False
+    ours, theirs = _shared_fold_cells(own, clips, fold)
+    return ours != theirs or not any(ours)
+
+
+def _may_be_other_rows(run: FinishedRun, heldout: list[str], clips: pa.Table, *, has_column: bool) -> bool:
+    """Return `_are_other_rows` as far as the run tells, which knows the ids of its holdout set and its clip counts."""
+    path, result = f"{run.directory}/{OUTPUTS_FILE}", run.result
+    if not heldout or not all(map(str.isdecimal, heldout)) or not exists(path) or not _are_row_numbers(clips):
+        return False
+    is_val = with_defaults(run.config)["blend"]["holdout_share"] == 0.0
+    stored = load_outputs(path, task_key_of(result.heads[0]))
+    rows = result.train_clips + sum(len(of.labels) for split, of in stored.items() if split != HELDOUT or not is_val)
+    rows += sum(result.excluded_clips.values()) + sum(result.unlabelled_clips.values())
+    if rows == len(clips) or max(map(int, heldout)) >= rows:
+        return False
+    if not has_column:
+        return True
+    cells = _fold_cells(clips, result.fold)
+    splits = dict(zip(clips["clip_id"].to_pylist(), splits_of_fold(cells, result.fold.partition("=")[2]), strict=True))
+    return {splits[clip] for clip in heldout if clip in splits} != {"val" if is_val else "train"}
+
+
+def _as_other_rows(fold: str, *, given: int) -> FoldClips:
+    why = "The ids are row numbers, and the run's dataset has another number of rows"
+    return FoldClips(reason=f"{why}, so the run's fold {fold} does not choose the clips", given=given)
 
 
 def _as_other_clips(
@@ -176,10 +222,14 @@ def _as_other_clips(
 
 def _has_same_folds(own: pa.Table, clips: pa.Table, fold: str) -> bool:
     """Whether the clips that both tables have agree in the column of a fold."""
+    return bool(agree_beyond_chance(*_shared_fold_cells(own, clips, fold)))
+
+
+def _shared_fold_cells(own: pa.Table, clips: pa.Table, fold: str) -> tuple[list[str | None], list[str | None]]:
     ours = dict(zip(own["clip_id"].to_pylist(), _fold_cells(own, fold), strict=True))
     theirs = dict(zip(clips["clip_id"].to_pylist(), _fold_cells(clips, fold), strict=True))
     shared = [clip for clip in ours if clip in theirs]
-    return bool(agree_beyond_chance([ours[clip] for clip in shared], [theirs[clip] for clip in shared]))
+    return [ours[clip] for clip in shared], [theirs[clip] for clip in shared]
 
 
 def _are_unrelated(own: Labels, given: Labels) -> bool:
