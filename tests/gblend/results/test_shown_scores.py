@@ -50,7 +50,7 @@ def test_a_split_that_was_added_after_the_training_is_in_all_tables(comparison):
     assert "36 test clips, by the fused or only head; guessing scores 0.167" in " ".join(evaluated.to_text().split())
     page = (comparison / "report.html").read_text()
     assert "36 test clips" in page
-    assert "confusion matrix of val clips" in page
+    assert "confusion matrix of test clips" in page
     assert "cannot be found" not in page
     row = pd.read_csv(comparison / "table.csv").set_index("method").loc["naive"]
     clips = pd.read_parquet(comparison / "runs/naive-s0/evaluation/test-10xcentre.clips.parquet")
@@ -110,12 +110,19 @@ def test_another_batch_size_for_the_same_steps_has_the_same_epochs(tmp_path):
 
 FORMER = ",".join(FIRST_COLUMNS)
 CELLS = "," * (len(FIRST_COLUMNS) - 1)
+WITH_WINDOWS = (
+    f"{FORMER},val_windows,val_crops,test_windows,test_crops,val_central,test_central,val_accuracy,test_accuracy,"
+    "val_top5,test_top5,val_balanced_accuracy,test_balanced_accuracy,val_f1,test_f1,val_mAP,test_mAP,val_mAUC,"
+    "test_mAUC,val_d_prime,test_d_prime,val_LRAP,test_LRAP"
+)
 
 
 @pytest.mark.parametrize(
     ("text", "is_replaced"),
     [
         pytest.param(f"{FORMER}\nnaive{CELLS}\n", True, id="of 0.16.0"),
+        pytest.param(f"{WITH_WINDOWS}\nnaive{',' * 39}\n", True, id="of 0.17.0"),
+        pytest.param(f"{WITH_WINDOWS},verb/val\nnaive{',' * 40}\n", False, id="a column like that of a task"),
         pytest.param(f"{FORMER}\nnaive{CELLS}\nSmith 2024{CELLS}\n", False, id="another row"),
         pytest.param(f"{FORMER},remark\nnaive{CELLS},mine\n", False, id="another column"),
         pytest.param(f"{FORMER}\nnaive{CELLS},mine\n", False, id="another cell"),

@@ -1,0 +1,121 @@
+"""What a model knows of the scored clips reaches the verdict, the advice and the files."""
+
+import json
+import shutil
+
+import numpy as np
+import pandas as pd
+import pytest
+
+import gblend as gb
+from gblend.jobs.cli import main
+
+pytestmark = pytest.mark.in_process
+
+LABELS = np.arange(96) % 3
+SPLITS = np.repeat(["train", "val", "test"], [48, 24, 24])
+FEATURES = {name: np.random.default_rng(at).normal(3 * np.eye(3)[LABELS]) for at, name in enumerate("ab")}
+CONFIG = gb.recipes.features().with_settings({"epochs": 2, "min_epoch_steps": 10, "predict_by": "fused"})
+
+
+def write(out, splits):
+    features = {name: values[: len(splits)] for name, values in FEATURES.items()}
+    return gb.Dataset.from_arrays(features, LABELS[: len(splits)], splits=splits, out=out)
+
+
+@pytest.fixture(scope="module")
+def root(tmp_path_factory):
+    """``tuned`` starts from a source that has trained on all clips."""
+    root = tmp_path_factory.mktemp("trained")
+    source = gb.fit(write(root / "all", ["train"] * 96), CONFIG, out=root / "source", method="equal")
+    gb.fit(write(root / "data", SPLITS), CONFIG, out=root / "scratch", method="naive")
+    gb.fit(root / "data", CONFIG, out=root / "tuned", method="equal", init=source)
+    write(root / "no-test", SPLITS[:72])
+    return root
+
+
+def forget_counts(file):
+    file.write_text(json.dumps({key: value for key, value in json.loads(file.read_text()).items() if key != "exposure"}))
+
+
+def test_a_run_whose_source_knows_the_clips_is_left_out_and_keeps_its_own_scores(root):
+    comparison = gb.load_comparison(root / "scratch", root / "tuned")
+    assert comparison.recommended.method == "naive"
+    assert "trained on 24 of the 24 val clips and 24 of the 24 test clips" in " ".join(comparison.advice)
+    row = comparison.to_pandas().set_index("method").loc["equal"]
+    assert row[["val", "test", "test_fused", "test_f1", "difference"]].isna().all()
+    assert row[["test_clips", "test_trained_clips"]].tolist() == [24, 24]
+    assert min(row["train"], gb.load_run(root / "tuned").scores["test"]) > 0.9
+
+
+def test_an_unknown_count_hides_no_score_until_an_evaluation_has_it(root, tmp_path):
+    run = shutil.copytree(root / "tuned", tmp_path / "run")
+    forget_counts(run / "result.json")
+    (row,) = gb.load_comparison(run).table.to_pylist()
+    assert (row["test"], row["test_trained_clips"]) == (gb.load_run(run).scores["test"], None)
+    assert "trained clips" in str(gb.load_run(run).evaluate())
+    (row,) = gb.load_comparison(run).table.to_pylist()
+    assert (row["test"], row["test_trained_clips"]) == (None, 24)
+
+
+def test_no_advice_and_no_report_scores_a_refitted_model_on_val(root, tmp_path):
+    comparison = gb.compare(root / "no-test", CONFIG, out=tmp_path / "out", methods=["linear"], seeds=[0])
+    assert "/best --data NEW_DATA\n" in comparison.to_text()
+    config = CONFIG.with_settings({"blend.refit_on": "val"})
+    best = gb.fit(root / "no-test", config, out=tmp_path / "best", method="linear+equal")
+    for run in (best, gb.load_run(root / "source"), gb.load_run(root / "tuned")):
+        assert run.use_command().endswith("--data NEW_DATA")
+    best.evaluate(split="val")
+    forget_counts(tmp_path / "best/evaluation/val-10xcentre.json")  # The settings tell.
+    (row,) = gb.load_comparison(best).table.to_pylist()
+    assert (row["val"], row["val_trained_clips"]) == (None, 24)
+
+
+@pytest.mark.parametrize(
+    ("data", "method", "settings", "chosen"),
+    [
+        ("no-test", "equal", {"patience": 1, "predict_by": "stack"}, "the epoch and the stack"),
+        ("no-test", "probe-free", {"predict_by": "best-head"}, "the head and the loss weights"),
+        ("no-test", "equal", {"predict_by": "stack", "blend.holdout_share": 0.25}, ""),
+        ("data", "equal", {"predict_by": "stack"}, ""),
+    ],
+)
+def test_a_verdict_on_val_names_what_val_has_chosen(root, tmp_path, data, method, settings, chosen):
+    run = gb.fit(root / data, CONFIG.with_settings(settings), out=tmp_path, method=method)
+    assert " ".join(gb.load_comparison(run).advice).partition("have also chosen ")[2].partition(",")[0] == chosen
+
+
+@pytest.mark.parametrize(("run", "fitted_on"), [("source", "it held none out"), ("tuned", "trained on 24 clips")])
+def test_evaluate_saves_another_predictor_and_warns_of_its_trained_clips(root, tmp_path, run, fitted_on):
+    stored = (root / run / "result.json").read_text()
+    command = ["evaluate", "--run", str(root / run), "--data", str(root / "data"), "--out", str(tmp_path / "out.json")]
+    assert main([*command, "--predict-by", "stack"]) == 0
+    clips = pd.read_parquet(tmp_path / "out.clips.parquet")
+    fit = json.loads(stored)["predictions"]
+    logits = sum(weight * np.stack(clips[f"log_probs.{head}"]) for head, weight in fit["stack_weights"].items())
+    probabilities = np.exp(fit["stack_factors"].get("", 1) * logits)
+    assert np.exp(np.stack(clips["log_probs"])) == pytest.approx(probabilities / probabilities.sum(1)[:, None], abs=1e-5)
+    notes = json.loads((tmp_path / "out.json").read_text())["notes"]
+    assert any(note.startswith("stack was fitted on") and fitted_on in note for note in notes)
+    assert (root / run / "result.json").read_text() == stored
+
+
+def test_a_predictor_that_a_model_lacks_is_reported(root, tmp_path, lines):
+    run = gb.load_run(root / "scratch")
+    assert run.evaluate(predict_by="stack", out=tmp_path / "out.json").to_json()["predict_by"] == "fused"
+    assert any("--predict-by stack has no effect" in line for line in lines)
+    with pytest.raises(gb.InputError, match=r"predict_by .*best-head.*'vote'"):
+        run.evaluate(predict_by="vote")
+
+
+def test_a_search_is_not_ranked_on_clips_of_its_source(root, tmp_path):
+    with pytest.raises(gb.InputError, match="24 of the 24 val clips that would rank the trials"):
+        gb.tune(root / "data", CONFIG, out=tmp_path / "search", init=root / "source", num_samples=2)
+
+
+def test_data_keeps_its_position_in_the_table_of_two_datasets(root, tmp_path, lines):
+    comparison = gb.load_comparison(root / "scratch", root / "source")
+    for _ in range(2):
+        comparison.save_table(str(tmp_path))
+    assert pd.read_csv(tmp_path / "table.csv").columns.get_loc("data") == 40
+    assert not any("is a file of yours" in line for line in lines)
