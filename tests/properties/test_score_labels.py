@@ -56,6 +56,7 @@ def printed_tables(text):
             spans = [found.span() for found in re.finditer("-+", rule)]
             end = next(row for row in range(at, len(lines)) if re.match(r"Mean |Scores on |'cost'|- |$", lines[row]))
             titles, *rows = ([line[a:b].strip() for a, b in spans] for line in [lines[at - 1], *lines[at + 1 : end]])
+            rows = [row for row in rows if any(row[1:])]  # A long name goes on in further lines.
             tables.append(({row[0]: dict(zip(titles, row, strict=True)) for row in rows}, lines[end]))
     return tables
 
@@ -92,10 +93,11 @@ class Expected:
         return one - other, len(both)
 
     def train(self, method, task):
+        """The runs have measured their training clips by accuracy alone."""
         history = self.history
         score = partial(history.score, method, self.plain(method), history.first, "train", views=1)
         tasks = [*history.first.labels] if task is None else [task]
-        return np.mean([score(task=each, metric=self.metric if len(tasks) == 1 else "accuracy")[0] for each in tasks])
+        return np.mean([score(task=each, metric="accuracy")[0] for each in tasks])
 
 
 def check_csv(table, expected, split):
@@ -116,7 +118,7 @@ def check_csv(table, expected, split):
                     assert row[f"{name}_windows"] == expected.protocols[name][1]
             if method != "linear+equal":  # Its history is that of its network.
                 assert_cell(row[f"{prefix}train"], expected.train(method, task))
-        assert ("mean of verb and noun" in row["train_metric"]) == bool(tasks)
+        assert row["train_metric"] == ("accuracy as the mean of verb and noun" if tasks else "accuracy")
         if not pd.isna(row["difference"]):
             assert not table.loc[[method, row["baseline"]], split].isna().any()
             difference = expected.difference(method, row["baseline"], split)
@@ -124,10 +126,10 @@ def check_csv(table, expected, split):
 
 
 def check_verdict_table(rows, caption, expected, split, *, task=None):
-    methods = {label_of_row(method): method for method in expected.history.trained}
     stated = re.match(rf"Mean .* on (\d+) {split} clips", caption)
     for label, cells in rows.items():
-        if (method := methods[label]) == "linear+equal" and split == "val" and not cells.get("clips"):
+        (method,) = (name for name in expected.history.trained if label_of_row(name).startswith(label))
+        if method == "linear+equal" and split == "val" and not cells.get("clips"):
             continue
         _, clips, trained = expected.counted(method, expected.plain(method), split, task=task)
         assert_cell(cells.get(split, ""), expected.score(method, expected.plain(method), split, task=task))
@@ -137,16 +139,16 @@ def check_verdict_table(rows, caption, expected, split, *, task=None):
                 assert_cell(cell, expected.score(method, title.removeprefix("with "), split, task=task))
             if title.startswith("train") and title != "trained clips" and method != "linear+equal":
                 assert ("mean of tasks" in title) == (task is None and len(expected.history.first.labels) > 1)
+                assert ("accuracy" in title) == ("accuracy" not in caption)
                 assert_cell(cell, expected.train(method, task))
 
 
 def check_verdict(comparison, table, expected, split):
     verdict = " ".join(comparison.advice)
     primary = {method: partial(expected.score, method, predictor) for method, predictor in table["predictor"].items()}
-    if best := comparison.recommended:
-        if used := re.search(r"Use [^:]*: (\S+) on (?:\d+ )?(val|test)", verdict):
-            assert primary[best.method]("val") is not None
-            assert_cell(used[1], primary[best.method](used[2]))
+    if used := re.search(r"Use [^:]*: (\S+) on (?:\d+ )?(val|test)", verdict):
+        assert primary[comparison.recommended.method]("val") is not None
+        assert_cell(used[1], primary[comparison.recommended.method](used[2]))
     if reached := re.match(r"[^.]* reach(?:es)? (\d\S+) .*?on (\d+) (val|test) clips", verdict):
         assert reached[3] == split
         assert_cell(reached[1], table[split].max())
@@ -204,7 +206,7 @@ def check_just_evaluated(history, evaluated, split, views):
 def test_every_number_is_the_score_that_its_label_names(seed, case, tmp_path):
     history = History(tmp_path, case["kind"], seed=seed, has_test=case.get("has_test", not case.get("refits")))
     known = zip(("val", "test"), case.get("known", (0, 0)), strict=True)
-    source_clips = [clip for part, count in known for clip in CLIPS[PARTS == part][:count]]
+    source_clips = [clip for part, count in known for clip in CLIPS[part == PARTS][:count]]
     history.train("uni:logmel" if history.is_audio else "naive", source_clips=source_clips)
     for method in () if history.is_audio else ("uni:a", "equal"):
         history.train(method)

@@ -38,7 +38,7 @@ class Version:
 
 
 class History:
-    """Feature vectors ``a`` and ``b`` with one or two tasks, or with ``kind`` audio, tones that have several windows."""
+    """The ``kind`` is features (``a`` and ``b``), the same with two tasks, or audio, which has several windows."""
 
     def __init__(self, root: Path, kind: str, *, seed: int, has_test: bool):
         self.root, self.is_audio, self.rng = root, kind == "audio", np.random.default_rng(seed)
@@ -48,7 +48,9 @@ class History:
         self.features = {name: self.rng.normal(2 * signal).astype(np.float32) for name in "ab"}
         for clip in CLIPS if self.is_audio else ():  # The centre of a clip has a random pitch.
             pitches = np.repeat([labels[""][clip], self.rng.integers(3), labels[""][clip]], 24_000)
-            write_wav(root / f"media/{clip:02}.wav", 0.5 * np.sin(np.arange(len(pitches)) * (0.1 + pitches + clip / 999)))
+            write_wav(
+                root / f"media/{clip:02}.wav", 0.5 * np.sin(np.arange(len(pitches)) * (0.1 + pitches + clip / 999))
+            )
         recipe = gb.recipes.small_cpu() if self.is_audio else gb.recipes.features()
         self.config = recipe.with_settings(QUICK | ({} if self.is_audio else {"missing": "zero", "epochs": 3}))
         self.first = self.today = Version(np.where(has_test | (PARTS != "test"), PARTS, ""), labels)
@@ -94,7 +96,7 @@ class History:
 
     def add_to_test(self, *, from_train):
         """Add the test clips, and so many training clips."""
-        splits = np.where((PARTS == "test") | (CLIPS < from_train), "test", self.today.splits)
+        splits = np.where((PARTS == "test") | (from_train > CLIPS), "test", self.today.splits)
         self.today = Version(splits, self.today.labels)
         self.write(self.today, "data")
 
@@ -122,7 +124,7 @@ class History:
             return [each.outputs for each in run.iter_predictions(clips, views=views)]
 
     def _ranking(self, method, task, metric):
-        """Order the heads by their scores on the val clips that all of them predict, with the labels of the training."""
+        """Order the heads by their scores on the val clips that all of them predict, with the first labels."""
         clips = CLIPS[(PARTS == "val") & HAS_A]
         truth, outputs = self.first.labels[task][clips], self.outputs(method, 1)
 

@@ -35,7 +35,9 @@ def root(tmp_path_factory):
 
 
 def forget_counts(file):
-    file.write_text(json.dumps({key: value for key, value in json.loads(file.read_text()).items() if key != "exposure"}))
+    file.write_text(
+        json.dumps({key: value for key, value in json.loads(file.read_text()).items() if key != "exposure"})
+    )
 
 
 def test_a_run_whose_source_knows_the_clips_is_left_out_and_keeps_its_own_scores(root):
@@ -94,7 +96,9 @@ def test_evaluate_saves_another_predictor_and_warns_of_its_trained_clips(root, t
     fit = json.loads(stored)["predictions"]
     logits = sum(weight * np.stack(clips[f"log_probs.{head}"]) for head, weight in fit["stack_weights"].items())
     probabilities = np.exp(fit["stack_factors"].get("", 1) * logits)
-    assert np.exp(np.stack(clips["log_probs"])) == pytest.approx(probabilities / probabilities.sum(1)[:, None], abs=1e-5)
+    assert np.exp(np.stack(clips["log_probs"])) == pytest.approx(
+        probabilities / probabilities.sum(1)[:, None], abs=1e-5
+    )
     notes = json.loads((tmp_path / "out.json").read_text())["notes"]
     assert any(note.startswith("stack was fitted on") and fitted_on in note for note in notes)
     assert (root / run / "result.json").read_text() == stored
