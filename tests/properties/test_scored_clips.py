@@ -23,7 +23,7 @@ def test_further_seeds_on_a_fold_add_no_clips(fold_of_seed):
     table, folds = comparison_table(runs), len(set(fold_of_seed))
     _, equal = table.rows
     text = f"{CLIPS * folds} test clips in {'one fold' if folds == 1 else f'{folds} folds'}"
-    assert table.clips_text == table.clips_text_of(equal) == text
+    assert table.label().clips_text == table.label(equal).clips_text == text
     assert (table.repeat == "fold") == (folds == len(fold_of_seed))
     assert equal.differences["naive"].clips == CLIPS * folds
 

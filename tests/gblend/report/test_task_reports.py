@@ -206,9 +206,11 @@ def test_the_report_of_two_tasks_has_tables_and_panels_of_each(tmp_path):
 def test_all_tasks_show_the_method_that_is_recommended(tmp_path, monkeypatch):
     """Naive training is best for verb, equal weights are best for noun and for both together."""
     shown = []
-    monkeypatch.setattr("gblend.report.run_report.load_gains", lambda runs, table, names, *, joint: shown.append(joint))
     monkeypatch.setattr(
-        "gblend.report.run_report.load_confusion", lambda runs, table, names, *, method: shown.append(method)
+        "gblend.report.run_report.load_gains", lambda runs, table, names, *, joint, **_: shown.append(joint)
+    )
+    monkeypatch.setattr(
+        "gblend.report.run_report.load_confusion", lambda runs, table, names, *, method, **_: shown.append(method)
     )
     write_report(compare_runs(written(tmp_path, RUNS)), out=str(tmp_path / "report.html"), title="Two tasks")
     assert shown == ["equal"] * 4

@@ -192,7 +192,7 @@ def test_folds_without_a_clip_for_all_tasks_are_left_out_if_others_have_some():
 
     both, apart = fold(0, "accuracy", 0.5), fold(1, "mean", 0.9)
     table = tables.comparison_table([both, apart])
-    assert (table.metric, table.score(table.rows[0]), table.clips_text) == (
+    assert (table.metric, table.score(table.rows[0]), table.label().clips_text) == (
         "accuracy",
         0.5,
         "50 test clips in one fold",

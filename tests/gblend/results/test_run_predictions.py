@@ -87,6 +87,6 @@ def test_a_fold_without_events_is_named_and_left_out_of_the_mean(tmp_path):
     row = comparison.table.row("equal")
     assert row is not None
     assert (comparison.table.score(row), row.differences["naive"].seeds) == (0.5, (0, 2))
-    assert comparison.table.clips_text == comparison.table.clips_text_of(row) == "8 test clips in 2 folds"
+    assert comparison.table.label().clips_text == comparison.table.label(row).clips_text == "8 test clips in 2 folds"
     note = "The test clips of day=1 have none of the classes, so they have no score; means leave them out."
     assert comparison.notes.count(note) == 1

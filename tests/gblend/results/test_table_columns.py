@@ -11,7 +11,7 @@ from tests.support.synthetic import result
 def test_a_comparison_on_folds_speaks_of_folds():
     table = comparison_table([replace(run, fold=f"place={run.seed}") for run in RESULTS])
     assert not re.search(r"\bseeds?\b", " ".join([table_to_text(table), *advise(table, None).sentences]))
-    assert table.clips_text.endswith(" test clips in 2 folds")
+    assert table.label().clips_text.endswith(" test clips in 2 folds")
 
 
 def test_the_table_has_the_scores_on_both_splits_and_the_cost_of_every_method():
