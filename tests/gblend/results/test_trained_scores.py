@@ -1,6 +1,7 @@
 """What a model knows of the scored clips reaches the verdict, the advice and the files."""
 
 import json
+import re
 import shutil
 
 import numpy as np
@@ -9,6 +10,7 @@ import pytest
 
 import gblend as gb
 from gblend.jobs.cli import main
+from tests.support.local_search import train_trials_here
 
 pytestmark = pytest.mark.in_process
 
@@ -115,6 +117,26 @@ def test_a_predictor_that_a_model_lacks_is_reported(root, tmp_path, lines):
 def test_a_search_is_not_ranked_on_clips_of_its_source(root, tmp_path):
     with pytest.raises(gb.InputError, match="24 of the 24 val clips that would rank the trials"):
         gb.tune(root / "data", CONFIG, out=tmp_path / "search", init=root / "source", num_samples=2)
+
+
+def test_each_table_of_a_search_has_its_task(tmp_path, monkeypatch, lines):
+    train_trials_here(monkeypatch)
+    monkeypatch.setattr("gblend.api.search_conclusion.write_search_report", lambda *_, **__: "")
+    data = gb.Dataset.from_arrays(FEATURES, {"verb": LABELS, "noun": LABELS % 2}, splits=SPLITS, out=tmp_path / "data")
+    search = gb.tune(data, CONFIG, out=tmp_path / "search", num_samples=1, retrain=False)
+    together = "accuracy of verb and noun together"
+    assert re.findall(r"(.*)\n\nmethod ", search.to_text()) == [together, "verb accuracy", "noun accuracy"]
+    assert any(f"{together}\n\ntrial " in line for line in lines)
+
+
+def test_the_folds_of_a_method_count_together_also_for_an_ensemble(root, tmp_path):
+    source = gb.fit(root / "no-test", CONFIG, out=tmp_path / "source", method="equal")
+    options = {"methods": ["ensemble"], "folds": 3, "init": source}
+    comparison = gb.compare(root / "data", CONFIG.with_settings({"epochs": 1}), out=tmp_path / "out", **options)
+    for table in (comparison.to_pandas(), comparison.evaluate(without=["a"]).to_pandas()):
+        row = table.set_index("method").loc["ensemble"]
+        assert row[["test_clips", "test_trained_clips"]].tolist() == [96, 48]
+        assert row["test"] > 0.5
 
 
 def test_data_keeps_its_position_in_the_table_of_two_datasets(root, tmp_path, lines):

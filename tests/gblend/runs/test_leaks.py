@@ -37,7 +37,7 @@ def words(path):
 def test_a_leak_of_the_source_of_a_source_is_stated_with_every_score(monkeypatch):
     gb.fit(table("old", seed=0), SHORT, out="first")
     gb.fit(table("other", seed=10), SHORT, init="first", out="second")
-    data = table("new", seed=0, splits=SPLITS[::-1])  # Its val and test are the first run's train.
+    data = table("new", seed=0, splits=np.roll(SPLITS, 60))  # Its test is in the first run's train.
     for gone in ("old", "other", "first"):
         shutil.rmtree(gone)
     train_trials_here(monkeypatch)
@@ -58,6 +58,8 @@ def test_a_leak_of_the_source_of_a_source_is_stated_with_every_score(monkeypatch
         assert "first has trained on " in text, place
         assert "60 of the 60 test clips" in text, place
         assert "second has trained on" not in text, place
+    assert search.verdict[0].startswith("The winner has no score on unseen clips of test")
+    assert not any(row["test"] for row in search.to_json()["test"][0]["rows"])
 
 
 def test_arrays_are_known_by_their_values_and_not_by_row_numbers_or_categories():
