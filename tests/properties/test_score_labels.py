@@ -25,7 +25,12 @@ HISTORIES = {
         "refits": True,
         "steps": [("val", 1, None), "move to test", ("test", 1, "best-head")],
     },
-    "an added split": {"kind": "features", "has_test": False, "steps": ["add test", ("test", 10, None)]},
+    "an added split, and another best head by F1": {
+        "kind": "features",
+        "seed": 4,
+        "has_test": False,
+        "steps": ["add test", ("test", 10, None)],
+    },
     "former labels with more windows": {
         "kind": "audio",
         "has_test": False,
@@ -199,7 +204,7 @@ def check_just_evaluated(history, evaluated, split, views):
 @pytest.mark.parametrize(
     ("seed", "case"),
     [
-        *(pytest.param(0, case, id=name) for name, case in HISTORIES.items()),
+        *(pytest.param(case.get("seed", 0), case, id=name) for name, case in HISTORIES.items()),
         *(pytest.param(seed, drawn(seed), id=str(seed)) for seed in seeds(1)),
     ],
 )
