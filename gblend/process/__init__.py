@@ -2,6 +2,7 @@
 
 logs.py              the logger of gblend; brief_log.py selects the lines that the demo shows
 progress.py          bars and lines of progress; durations.py measures speed and time left
+threads.py           calls of a file system or a store for many files at once
 invocation.py        the command that has called the library
 termination.py       SIGTERM
 collector.py         the garbage collector of gblend's own processes

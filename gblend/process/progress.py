@@ -8,7 +8,7 @@ import importlib
 import logging
 import os
 import sys
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from dataclasses import dataclass
 from typing import Any
@@ -64,6 +64,22 @@ def progress(
     else:
         step = periodic_log(title, unit, say=logging.getLogger(COUNTS).info, skips_start=skips_start)
         yield Progress(step=step, live=False, total=total)
+
+
+def counted_lines(title: str, unit: str, *, total: int | None) -> Callable[[int], None]:
+    """Return a function that takes each finished amount, for a step that is long only at a large size.
+
+    A short step logs nothing. There is no bar, because that of the job may be live.
+    """
+    step = periodic_log(title, unit, say=logging.getLogger(COUNTS).info)
+    done = 0
+
+    def add(amount: int) -> None:
+        nonlocal done
+        done += amount
+        step(done, total, "")
+
+    return add
 
 
 @contextmanager

@@ -100,8 +100,13 @@ def _local_matches(folder: str, parts: Sequence[str]) -> Iterator[str]:
     first, *rest = parts
     if first in ("", "**"):
         yield from _local_matches(folder, rest)
-    for name in glob.glob(first.replace("[^", "[!"), root_dir=folder):
+    if not first:
+        return
+    pattern = first.replace("[^", "[!")
+    # The listing tells the folders, so that no file is asked about.
+    folders = {name.rstrip("/") for name in glob.glob(f"{pattern}/", root_dir=folder)} if rest or first == "**" else ()
+    for name in folders if rest else glob.glob(pattern, root_dir=folder):
         path = os.path.join(folder, name)
-        descends = first == "**" and os.path.isdir(path) and not os.path.islink(path)
+        descends = first == "**" and name in folders and not os.path.islink(path)
         for inner in _local_matches(path, parts if descends else rest):
             yield f"{name}/{inner}"

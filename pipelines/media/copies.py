@@ -7,8 +7,9 @@ are compared.
 import os
 from collections import defaultdict
 from collections.abc import Callable, Hashable, Iterable, Mapping, Sequence
-from contextlib import suppress
+from functools import partial
 
+from gblend.process.threads import map_in_threads
 from gblend.storage.files import sha256_of
 
 MAX_ENTRIES = 200_000
@@ -22,8 +23,18 @@ def local_copies(uris: Iterable[str], paths_of: Callable[[str], Sequence[str]]) 
     """Map each copy of an earlier entry to the first one. ``paths_of`` returns the local files of an entry."""
     groups = [sorted(uris)]
     for key in (_sizes, _middle, _checksums):
-        groups = [same for group in groups for same in _split(group, lambda uri, key=key: key(paths_of(uri)))]
+        suspects = [uri for group in groups for uri in group]
+        keys = map_in_threads(partial(_key_of, key, paths_of), suspects, title="search for copies")
+        by_uri = dict(zip(suspects, keys, strict=True))
+        groups = [same for group in groups for same in _split(group, by_uri.get)]
     return _to_first(groups)
+
+
+def _key_of(key: Callable[[Sequence[str]], Hashable], paths_of: Callable[[str], Sequence[str]], uri: str) -> Hashable:
+    try:
+        return key(paths_of(uri))
+    except OSError:  # Whoever decodes the entry says what is wrong with it.
+        return None
 
 
 def remote_copies(checksums: Mapping[str, str]) -> dict[str, str]:
@@ -43,8 +54,7 @@ def _split(uris: Iterable[str], key: Callable[[str], Hashable]) -> list[list[str
     """Return the groups of several entries that have the same key. An empty key equals no other."""
     groups: dict[Hashable, list[str]] = defaultdict(list)
     for uri in uris:
-        with suppress(OSError):  # Whoever decodes the entry says what is wrong with it.
-            groups[key(uri)].append(uri)
+        groups[key(uri)].append(uri)
     return [group for value, group in groups.items() if value and len(group) > 1]
 
 

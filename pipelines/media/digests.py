@@ -13,20 +13,21 @@ frames.
 import os
 import re
 from collections.abc import Iterable
-from concurrent.futures import ThreadPoolExecutor
 from dataclasses import dataclass
+from functools import cache
 from hashlib import blake2b, file_digest
 
 from gblend.pipelines.decoding.errors import DecodeError
 from gblend.pipelines.media.local_files import local_frames, resolve
 from gblend.pipelines.media.names import is_frame_folder
+from gblend.process.threads import map_in_threads
 from gblend.storage.files import sha256_of
 
 LOCAL = "local"
 
 TIME_STAMPS = ("mtime", "created")
 
-SAMPLE_BYTES, THREADS, FILES_PER_TASK = 16 << 10, 16, 256
+SAMPLE_BYTES = 16 << 10
 
 SMALL_BYTES = 1 << 20
 """Files up to this size are hashed whole, which takes about as long as seeking to the samples."""
@@ -36,8 +37,14 @@ VARIABLE_RATE = (
     *(".jpg", ".jpeg", ".png", ".webp", ".heic", ".heif", ".hif", ".avif"),
 )
 
-UNCOMPRESSED_TRACK = re.compile(rb"A_PCM/|V_UNCOMPRESSED|(?:sowt|twos|[lif]pcm|in24|in32|fl32|raw |2vuy|v210)\0{6}")
-"""Matches the names of uncompressed codecs in the headers of Matroska and MP4."""
+UNCOMPRESSED_IN_MATROSKA = (b"A_PCM/", b"V_UNCOMPRESSED")
+UNCOMPRESSED_IN_MP4 = (
+    *(b"sowt", b"twos", b"lpcm", b"ipcm", b"fpcm", b"in24", b"in32", b"fl32"),
+    *(b"raw ", b"2vuy", b"v210"),
+)
+
+RESERVED_ZEROS = re.compile(rb"\0\0\0\0\0\0\0*")
+"""In MP4, six zeros follow the name of a codec. They are spelled out, because `re` finds a literal prefix quickly."""
 
 
 @dataclass(frozen=True, kw_only=True, slots=True)
@@ -124,28 +131,45 @@ class FileVersion:
 def digest_local(folder: str, uris: Iterable[str], *, follow_links: bool, only_samples: bool) -> dict[str, Digest]:
     """Return the digests of the readable entries among ``uris`` below a local folder."""
     root, names = os.path.realpath(folder), list(dict.fromkeys(uris))
+    real_folder = cache(os.path.realpath)  # It takes a call for each part of the path.
+
+    def real_path(uri: str) -> str:
+        parent, name = os.path.split(os.path.join(root, uri))
+        path = os.path.normpath(os.path.join(real_folder(parent), name))
+        return os.path.realpath(path) if os.path.islink(path) else path
 
     def digest(uri: str) -> Digest | None:
         try:
             if is_frame_folder(uri):
                 return _digest_frames(resolve(root, uri, follow_links=follow_links), only_samples=only_samples)
-            path = os.path.realpath(os.path.join(root, uri))
+            path = real_path(uri)
             if not os.path.isfile(path) or not (follow_links or os.path.commonpath([root, path]) == root):
                 return None
             return _digest_file(path, uri, only_samples=only_samples)
         except (OSError, ValueError, DecodeError):  # Decoding reports why. A path with a null byte is a ValueError.
             return None
 
-    count = min(FILES_PER_TASK, 1 + len(names) // THREADS)
-    parts = [names[start : start + count] for start in range(0, len(names), count)]
-    with ThreadPoolExecutor(THREADS) as pool:
-        digests = [each for part in pool.map(lambda part: [*map(digest, part)], parts) for each in part]
+    digests = map_in_threads(digest, names, title="digests")
     return {uri: each for uri, each in zip(names, digests, strict=True) if each is not None}
 
 
 def covers_file(path: str) -> bool:
     """Whether a local file is so small that its samples are all of its bytes."""
     return os.path.isfile(path) and os.path.getsize(path) <= 2 * SAMPLE_BYTES
+
+
+def has_uncompressed_track(samples: bytes) -> bool:
+    r"""Whether some bytes of a Matroska or MP4 file name an uncompressed codec.
+
+    One pattern for all names would be tried at every byte, which takes twenty times as long.
+
+    >>> has_uncompressed_track(b"..sowt" + bytes(8)), has_uncompressed_track(b"..sowt..avc1" + bytes(8))
+    (True, False)
+    """
+    if any(name in samples for name in UNCOMPRESSED_IN_MATROSKA):
+        return True
+    ends = (zeros.start() for zeros in RESERVED_ZEROS.finditer(samples))
+    return any(samples.endswith(UNCOMPRESSED_IN_MP4, 0, end) for end in ends)
 
 
 def _digest_file(path: str, uri: str, *, only_samples: bool) -> Digest:
@@ -155,10 +179,9 @@ def _digest_file(path: str, uri: str, *, only_samples: bool) -> Digest:
             file.seek(start)
             samples += file.read(SAMPLE_BYTES)
         digest = blake2b(size.to_bytes(8) + samples, digest_size=8).hexdigest()
-        is_enough = (
-            size > SMALL_BYTES and uri.lower().endswith(VARIABLE_RATE) and not UNCOMPRESSED_TRACK.search(samples)
-        )
-        if only_samples or is_enough or size <= 2 * SAMPLE_BYTES:  # The samples cover such a tiny file.
+        if only_samples or size <= 2 * SAMPLE_BYTES:  # The samples cover such a tiny file.
+            return Digest(store=LOCAL, value=digest)
+        if size > SMALL_BYTES and uri.lower().endswith(VARIABLE_RATE) and not has_uncompressed_track(samples):
             return Digest(store=LOCAL, value=digest)
         file.seek(0)
         return Digest(store=LOCAL, value=digest, whole=file_digest(file, "sha256").hexdigest()[:16])

@@ -5,7 +5,14 @@ Local files are listed without fsspec, which makes a dictionary per file: 2 GB f
 
 import os
 from collections.abc import Callable, Iterator
+from concurrent.futures import Future, ThreadPoolExecutor
 from dataclasses import dataclass, field
+
+from gblend.process.progress import counted_lines
+from gblend.process.threads import THREADS, map_in_threads
+
+Way = tuple[str, ...]
+"""The real folders of the links on the way to a folder."""
 
 
 @dataclass(frozen=True, kw_only=True, slots=True)
@@ -19,6 +26,18 @@ class PassedOver:
     """Folders."""
 
 
+@dataclass(frozen=True, kw_only=True, slots=True)
+class _Link:
+    """Where a symbolic link leads."""
+
+    target: str
+    is_folder: bool
+
+
+_Scan = tuple[list[os.DirEntry[str]], dict[str, _Link]]
+"""The entries of a folder, and its links by name."""
+
+
 def walk(
     root: str, passed: PassedOver, *, follow_links: bool = False, enters: Callable[[str], bool] | None = None
 ) -> Iterator[list[str]]:
@@ -28,35 +47,61 @@ def walk(
     ``enters`` chooses the folders by their path below the root; by default, all.
     """
     real_root = os.path.realpath(root)
-    pending: list[tuple[str, tuple[str, ...]]] = [("", ())]  # With the real folders of the links on the way.
-    while pending:
-        directory, way = pending.pop()
-        if directory and enters is not None and not enters(directory):
-            continue
+    pending: list[tuple[str, Way]] = [("", ())]
+    add = counted_lines("listing", "files", total=None)
+    for directory, way, scan in _scans(root, pending):
         try:
-            with os.scandir(os.path.join(root, directory)) as scanned:
-                entries = list(scanned)
+            entries, links = scan.result()
         except PermissionError:
             if not directory:
                 raise
             passed.unreadable.append(directory)
             continue
-        files = []
+        files, folders = [], []
         for entry in entries:
-            path = f"{directory}/{entry.name}" if directory else entry.name
+            path, link = f"{directory}/{entry.name}" if directory else entry.name, links.get(entry.name)
             if entry.is_dir(follow_symlinks=False):
-                pending.append((path, way))
-            elif not (entry.is_symlink() and os.path.isdir(entry.path)):
+                folders.append((path, way))
+            elif link is None or not link.is_folder:
                 files.append(path)
-                if not follow_links and entry.is_symlink() and not _is_below(os.path.realpath(entry.path), real_root):
+                if not follow_links and link is not None and not _is_below(link.target, real_root):
                     passed.outside_links.append(path)
             elif not follow_links:
                 passed.folder_links.append(path)
             else:
-                here, target = (*way, os.path.realpath(os.path.join(root, directory))), os.path.realpath(entry.path)
-                if not any(_is_below(folder, target) for folder in here):
-                    pending.append((path, here))
+                here = (*way, os.path.realpath(os.path.join(root, directory)))
+                if not any(_is_below(folder, link.target) for folder in here):
+                    folders.append((path, here))
+        pending += [folder for folder in folders if enters is None or enters(folder[0])]
+        add(len(entries))
         yield files
+
+
+def _scans(root: str, pending: list[tuple[str, Way]]) -> Iterator[tuple[str, Way, Future[_Scan]]]:
+    """Take folders from a stack, which the caller refills, until it is empty. Threads list the next ones meanwhile.
+
+    Each video may be a folder of frames.
+    """
+    scans: dict[str, Future[_Scan]] = {}
+    with ThreadPoolExecutor(THREADS) as pool:
+        while pending:
+            for directory, _ in reversed(pending[-THREADS:]):
+                if directory not in scans:
+                    scans[directory] = pool.submit(_scan, os.path.join(root, directory))
+            directory, way = pending.pop()
+            yield directory, way, scans.pop(directory)
+
+
+def _scan(folder: str) -> _Scan:
+    with os.scandir(folder) as scanned:
+        entries = list(scanned)
+    names = [entry.name for entry in entries if entry.is_symlink()]
+    links = map_in_threads(lambda name: _follow(os.path.join(folder, name)), names, title="links")
+    return entries, dict(zip(names, links, strict=True))
+
+
+def _follow(path: str) -> _Link:
+    return _Link(target=os.path.realpath(path), is_folder=os.path.isdir(path))
 
 
 def _is_below(path: str, folder: str) -> bool:

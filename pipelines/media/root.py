@@ -17,6 +17,7 @@ from gblend.pipelines.media.frame_names import find_frames
 from gblend.pipelines.media.local_files import local_frames, resolve
 from gblend.pipelines.media.names import EntryKind, is_frame_folder, is_table, kind_of, split_source
 from gblend.pipelines.media.remote_files import ListedFile, download, files_in, list_remote
+from gblend.process.threads import map_in_threads
 from gblend.schemas.checks import require
 from gblend.schemas.tables import FRAME_RATES_HZ
 from gblend.storage.files import Store, is_local
@@ -104,14 +105,15 @@ class MediaRoot:
 
     def versions(self, uris: Iterable[str]) -> dict[str, FileVersion]:
         """Return the version of each entry that has a digest."""
-        store, versions = Store(self.url), {}
-        for uri, digest in self.digests(uris).items():
-            modified_ns = None
-            if store.is_local:
-                times_ns = [os.stat(store.path(file)).st_mtime_ns for file in self.entry(uri).files()]
-                modified_ns = max(times_ns, default=0)
-            versions[uri] = FileVersion(digest=digest, modified_ns=modified_ns)
-        return versions
+        store, digests = Store(self.url), self.digests(uris)
+        if not store.is_local:
+            return {uri: FileVersion(digest=digest) for uri, digest in digests.items()}
+
+        def version(uri: str) -> FileVersion:
+            times_ns = [os.stat(store.path(file)).st_mtime_ns for file in self.entry(uri).files()]
+            return FileVersion(digest=digests[uri], modified_ns=max(times_ns, default=0))
+
+        return dict(zip(digests, map_in_threads(version, [*digests], title="modification times"), strict=True))
 
     def listed_files(self, uris: Iterable[str]) -> dict[str, ListedFile]:
         """Return what a store's listing tells of the existing entries. Empty for a disk, a web server and a table."""

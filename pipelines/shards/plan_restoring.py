@@ -9,7 +9,6 @@ source.
 
 from collections import defaultdict
 from collections.abc import Collection, Iterable, Mapping, Sequence
-from concurrent.futures import ThreadPoolExecutor
 from dataclasses import replace
 
 import numpy as np
@@ -20,10 +19,11 @@ from gblend.errors import InputError, shorten
 from gblend.pipelines.manifest import CheckedManifest
 from gblend.pipelines.settings import PreprocessConfig
 from gblend.pipelines.shards.changed_media import ComparedMedia, files_of
-from gblend.pipelines.shards.finished_shards import THREADS, FinishedShard, is_stored
+from gblend.pipelines.shards.finished_shards import FinishedShard, is_stored
 from gblend.pipelines.shards.found_shards import FoundShards, first_name
 from gblend.pipelines.shards.plan import ShardPlan
 from gblend.pipelines.shards.tensors import unreadable_features
+from gblend.process.threads import map_in_threads
 from gblend.schemas.features import STORED_MODALITIES
 from gblend.schemas.layout import (
     CLIPS_FILE,
@@ -196,6 +196,5 @@ class Sources:
                 return False
             return uri.endswith("/") or bool(root.size(uri) if digest.size is None else digest.size)
 
-        with ThreadPoolExecutor(THREADS) as pool:
-            are_there = (pool.map if root.is_web else map)(is_there, uris)
-            return [uri for uri, there in zip(uris, are_there, strict=True) if not there]
+        are_there = map_in_threads(is_there, uris, title="search for missing files")
+        return [uri for uri, there in zip(uris, are_there, strict=True) if not there]

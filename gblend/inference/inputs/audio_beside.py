@@ -25,21 +25,30 @@ logger = logging.getLogger(__name__)
 class AudioFinder:
     """Finds the audio files for the videos of one call. It lists a remote folder only once."""
 
-    def __init__(self) -> None:
+    def __init__(self, *, at_once: bool) -> None:
+        """``at_once``: all videos are looked up now, so that a local folder need not be asked again for each."""
         self._audio_in_store = cache(_audio_in_store)
+        self._changed_ns = cache(_changed_ns) if at_once else _changed_ns
         self._folder_of_pair: tuple[str, int] | None = None
 
     def expects_pair(self, video: str) -> bool:
         """Return whether the last video that was looked up has an audio file, and its listing serves this one too."""
-        return self._folder_of_pair is not None and _folder_of(video) == self._folder_of_pair
+        return self._folder_of_pair is not None and self._folder_of(video) == self._folder_of_pair
 
     def find(self, video: str) -> AudioFile | None:
         """Return the audio file of the video with this absolute path or URL, if it has one."""
-        folder, changed_ns = _folder_of(video)
+        folder, changed_ns = self._folder_of(video)
         pairs = self._audio_in_store(folder) if "://" in video else _audio_in(folder, changed_ns)
         audio = pairs.get(os.path.basename(video))
         self._folder_of_pair = None if audio is None else (folder, changed_ns)
         return audio
+
+    def _folder_of(self, video: str) -> tuple[str, int]:
+        """Return a video's folder and the time of its last change, which is 0 if it is remote or cannot be listed."""
+        if "://" in video:
+            return video.rpartition("/")[0], 0
+        folder = os.path.dirname(video)
+        return folder, self._changed_ns(folder)
 
 
 class TableAudioFinder:
@@ -79,12 +88,8 @@ def has_own_audio(clip: EncodedClip) -> bool:
     return clip.presence["has_audio"] and not clip.presence["silent"]
 
 
-def _folder_of(video: str) -> tuple[str, int]:
-    """Return a video's folder and the time of its last change, which is 0 if it is remote or cannot be listed."""
-    if "://" in video:
-        return video.rpartition("/")[0], 0
-    folder = os.path.dirname(video)
-    return folder, os.stat(folder).st_mtime_ns if os.access(folder, os.R_OK) and os.path.isdir(folder) else 0
+def _changed_ns(folder: str) -> int:
+    return os.stat(folder).st_mtime_ns if os.access(folder, os.R_OK) and os.path.isdir(folder) else 0
 
 
 def names_in_store(folder: str) -> list[str]:

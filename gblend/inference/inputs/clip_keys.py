@@ -15,6 +15,7 @@ from gblend.inference.inputs.sources import Source
 from gblend.pipelines.annotations.media_extensions import is_media
 from gblend.pipelines.media.digests import Digest, FileVersion
 from gblend.pipelines.media.root import MediaEntry, MediaRoot
+from gblend.process.progress import counted_lines
 from gblend.storage.files import REQUESTS_IN_FLIGHT
 from gblend.storage.urls import whole_link
 
@@ -36,9 +37,12 @@ def identify_clips(sources: Sequence[Source], *, with_text: bool) -> list[Clip]:
     by_root = defaultdict[MediaRoot, list[str]](list)
     for file in chain.from_iterable(files):
         by_root[file.root].append(file.uri)
+    add = counted_lines("keys of the clips", "files", total=sum(map(len, files)))
+    by_file = {}
     with ThreadPoolExecutor(REQUESTS_IN_FLIGHT) as pool:
-        found = pool.map(lambda root: root.versions(by_root[root]), by_root)
-        by_file = dict(zip(by_root, found, strict=True))
+        for root, versions in zip(by_root, pool.map(lambda root: root.versions(by_root[root]), by_root), strict=True):
+            by_file[root] = versions
+            add(len(by_root[root]))
     clips = []
     for source, of_source in zip(located, files, strict=True):
         versions = [by_file[file.root].get(file.uri) for file in of_source]

@@ -8,7 +8,7 @@ import re
 import shutil
 import tempfile
 from collections import Counter
-from collections.abc import Iterable, Iterator, Mapping
+from collections.abc import Iterable, Iterator, Mapping, Sequence
 from contextlib import contextmanager
 from dataclasses import dataclass, replace
 from typing import Any
@@ -40,6 +40,7 @@ from gblend.pipelines.media.listing import Listing, list_root
 from gblend.pipelines.media.names import is_frame_folder, split_source, without_extension
 from gblend.pipelines.media.root import MediaEntry, MediaRoot
 from gblend.pipelines.settings import TENSOR_EXTENSIONS
+from gblend.process.threads import map_in_threads
 from gblend.storage.files import is_directory, one_line_no_space
 from gblend.storage.patterns import expand_pattern, has_wildcards
 from gblend.storage.scratch import process_scratch
@@ -193,13 +194,16 @@ def expand_patterns(given: Any) -> Any:
     return files
 
 
-def sources_of(files: Iterable[Any], media: MediaRoot, *, tensors: bool = False) -> Iterator[Source]:
+def sources_of(
+    files: Iterable[Any], media: MediaRoot, *, tensors: bool = False, pairs_at_once: bool = False
+) -> Iterator[Source]:
     """Yield a source for each file, a folder's files ordered by path.
 
     The rules of ``media`` apply to each. ``tensors``: folders may hold feature files. A video that is named
-    itself is not yet `Source.paired`.
+    itself is not yet `Source.paired`; ``pairs_at_once`` says that the caller does that right away.
     """
-    finder = AudioFinder()
+    finder = AudioFinder(at_once=pairs_at_once)
+    real_paths = _real_paths_of_files(files) if isinstance(files, list | tuple) else {}
     for file in files:
         if isinstance(file, Source):
             yield file
@@ -212,17 +216,25 @@ def sources_of(files: Iterable[Any], media: MediaRoot, *, tensors: bool = False)
         name = hide_signature(os.fsdecode(file))
         check_url(name)
         remote = "://" in name
-        if is_folder(name):
+        if name not in real_paths and is_folder(name):
             yield from _sources_in(media.at(name), tensors=tensors)
             continue
         if name.startswith(WEB):
             yield _source_on_web(name)
             continue
         # A link that the user names may lead anywhere. A link found in a folder must stay in it.
-        root, _, uri = (name if remote else os.path.realpath(name)).rpartition("/")
+        root, _, uri = (name if remote else real_paths.get(name) or os.path.realpath(name)).rpartition("/")
         is_video = name.lower().endswith(VIDEO_EXTENSIONS)
         lookup = AudioLookup(finder=finder, video=name if remote else os.path.abspath(name)) if is_video else None
         yield Source(name=name, entry=media.at(root or "/").entry(uri), lookup=lookup)
+
+
+def _real_paths_of_files(given: Sequence[Any]) -> dict[str, str]:
+    """Return the real path of each local path that is no folder. A pattern may have matched a whole dataset."""
+    paths = [os.fsdecode(each) for each in given if isinstance(each, str | os.PathLike) and not _has_contents(each)]
+    local = [path for path in paths if "://" not in path]
+    real = map_in_threads(lambda path: "" if os.path.isdir(path) else os.path.realpath(path), local, title="paths")
+    return {path: real_path for path, real_path in zip(local, real, strict=True) if real_path}
 
 
 def _source_on_web(url: str) -> Source:
@@ -359,10 +371,12 @@ def find_sources(
         raise InputError(f"files must be media files, got a {type(files).__name__}; `predict` also takes features")
     if isinstance(files, str | os.PathLike) or _has_contents(files) or not isinstance(files, Iterable):
         files = [files]
-    found = sources_of(files, media, tensors=tensors)
+    is_endless = isinstance(files, Iterator)
+    given = files if is_endless else list(files)
+    found = sources_of(given, media, tensors=tensors, pairs_at_once=not (pairs_later or is_endless))
     if not pairs_later:
         found = (source.paired() for source in found)
-    if isinstance(files, Iterator):
+    if is_endless:
         return found, None
     sources = list(found)
     return sources, len(sources)
