@@ -42,6 +42,8 @@ class ClipReader:
         self.info = info
         self._clips = {shard.name: shard.clips for shard in info.shards}
         self._open = _OpenFiles(self.files)
+        self._accepted: dict[str, pa.Schema] = {}
+        """The last schema of each modality that was checked."""
         self.damaged: dict[tuple[str, str], str] = {}
         """The error of each file that `read_intact_rows` has left out, by shard and modality."""
 
@@ -155,7 +157,9 @@ class ClipReader:
 
     def _open_and_check(self, shard: str, file: str, modality: str) -> ClipFile:
         path, opened = self.files.path(shard, file), self.files.open_clips(shard, file)
-        require_file(opened.schema, modality, self.info, path)
+        if (schema := opened.schema) is not self._accepted.get(modality):
+            require_file(schema, modality, self.info, path)
+            self._accepted[modality] = schema
         require_clips(opened.num_record_batches, self._clips[shard], path)
         return opened
 

@@ -5,26 +5,77 @@ The blocks and their CRC-32 are those of remote reads (`gblend.storage.range_fil
 
 import zlib
 from collections.abc import Callable
+from functools import cached_property
+from typing import ClassVar
+from weakref import WeakSet
 
 import pyarrow as pa
 
 from gblend.schemas.indexes import BLOCK_BYTES
 from gblend.storage.range_index import parse_range_index
 
+MAX_KEPT_INDEXES = 2**14
+"""Largest number of indexes that a process keeps. Each is a memory map, of which Linux allows 65,530."""
+
+
+class MappedIndex:
+    """The index of a local file, as views of its memory map: it has no descriptor, and no private memory per clip."""
+
+    def __init__(self, index: pa.Buffer, version: object) -> None:
+        """``index`` must have been checked. ``version`` tells whether the file on the disk is still this one."""
+        self._index, self.version = index, version
+        entries, self.schema = parse_range_index(index)
+        self.starts, self.ends, self.data_starts = (
+            entries.column(name).to_numpy() for name in ("start", "end", "data_start")
+        )
+        checksums = entries.column("crc32")
+        self.first_blocks, self.checksums = checksums.offsets.to_numpy(), checksums.values.to_numpy()
+
+    def entries(self) -> pa.RecordBatch:
+        """Return all columns. Windows need none of the others, and keeping them would double the memory."""
+        return parse_range_index(self._index)[0]
+
+
+class KeptIndexes:
+    """The indexes of a reader by path, which outlast the maps of their files.
+
+    A shuffled epoch of a large dataset needs another file for nearly every window. Its maps cannot stay, because their
+    page tables would take 0.2 % of the dataset in each process. An index is a thousandth of its file.
+    """
+
+    _of_process: ClassVar[WeakSet[MappedIndex]] = WeakSet()
+
+    def __init__(self) -> None:
+        self._by_path: dict[str, MappedIndex] = {}
+
+    def __reduce__(self) -> tuple[type, tuple[()]]:
+        return KeptIndexes, ()
+
+    def get(self, path: str) -> MappedIndex | None:
+        """Return an index if it is kept."""
+        return self._by_path.get(path)
+
+    def offer(self, path: str, index: MappedIndex) -> None:
+        """Keep an index if there is room. In a random order, replacing another one would gain nothing."""
+        self._by_path.pop(path, None)
+        if len(self._of_process) < MAX_KEPT_INDEXES:
+            self._of_process.add(index)
+            self._by_path[path] = index
+
 
 class MappedFile:
     """A local file of a modality, with the part of `pyarrow.RecordBatchFileReader` that readers of clips use."""
 
-    def __init__(self, contents: pa.Buffer, index: pa.Buffer, error: Callable[[], Exception]) -> None:
+    def __init__(self, contents: pa.Buffer, index: MappedIndex, error: Callable[[], Exception]) -> None:
         """``index`` must be that of the file. ``error`` returns what to raise for damaged bytes."""
-        self._contents, self._error = contents, error
-        self.entries, self.schema = parse_range_index(index)
-        self.num_record_batches: int = self.entries.num_rows
-        self._starts, self._ends, self._data_starts = (
-            self.entries.column(name).to_numpy() for name in ("start", "end", "data_start")
-        )
-        checksums = self.entries.column("crc32")
-        self._first_blocks, self._checksums = checksums.offsets.to_numpy(), checksums.values.to_numpy()
+        self._contents, self._index, self._error = contents, index, error
+        self.schema = index.schema
+        self.num_record_batches = len(index.starts)
+
+    @cached_property
+    def entries(self) -> pa.RecordBatch:
+        """The rows of the index."""
+        return self._index.entries()
 
     def entry(self, row: int) -> pa.RecordBatch:
         """Return the row of a clip in the index."""
@@ -38,11 +89,12 @@ class MappedFile:
 
     def get_unchecked_values(self, row: int) -> tuple[pa.RecordBatch, "ClipBlocks"]:
         """Return the record batch of a clip, and its blocks, by which the caller checks the values that it reads."""
-        start, end = int(self._starts[row]), int(self._ends[row])
+        index = self._index
+        start, end = index.starts.item(row), index.ends.item(row)
         stored = self._contents.slice(start, end - start)
-        checksums = self._checksums[self._first_blocks[row] : self._first_blocks[row + 1]]
+        checksums = index.checksums[index.first_blocks.item(row) : index.first_blocks.item(row + 1)]
         blocks = ClipBlocks(stored, memoryview(checksums), self._error)
-        blocks.check(stored.address, max(1, int(self._data_starts[row]) - start))  # Arrow trusts sizes and offsets.
+        blocks.check(stored.address, max(1, index.data_starts.item(row) - start))  # Arrow trusts sizes and offsets.
         return pa.ipc.read_record_batch(stored, self.schema), blocks
 
 

@@ -6,6 +6,7 @@
 import hashlib
 import io
 import zlib
+from functools import lru_cache
 from typing import Any
 
 import numpy as np
@@ -68,7 +69,13 @@ def is_index_of(index: bytes | memoryview, sha256: str) -> bool:
 def parse_range_index(index: pa.Buffer) -> tuple[pa.RecordBatch, pa.Schema]:
     """Return the rows of an index that has been checked, and the schema of its file."""
     rows = pa.ipc.open_file(index.slice(0, index.size - DIGEST_BYTES)).get_batch(0)
-    return rows, pa.ipc.read_schema(pa.py_buffer(rows.schema.metadata[FILE_SCHEMA_KEY]))
+    return rows, _parse_schema(rows.schema.metadata[FILE_SCHEMA_KEY])
+
+
+@lru_cache(maxsize=64)
+def _parse_schema(serialized: bytes) -> pa.Schema:
+    """The thousands of files of a modality share one object."""
+    return pa.ipc.read_schema(pa.py_buffer(serialized))
 
 
 def block_checksums(data: bytes) -> list[int]:

@@ -41,7 +41,7 @@ from gblend.storage.dataset_files import (
     require_done,
 )
 from gblend.storage.files import REQUESTS_IN_FLIGHT, Store, is_local
-from gblend.storage.mapped_file import MappedFile
+from gblend.storage.mapped_file import KeptIndexes, MappedFile, MappedIndex
 from gblend.storage.open_file import open_file
 from gblend.storage.range_file import RangeFile, request_pool
 from gblend.storage.range_index import is_index_of
@@ -72,6 +72,7 @@ class ShardFiles:
         self._begun: BegunDataset | None = None
         self._of_shards: dict[tuple[str, str], IndexedFile] = {}
         self._checked: dict[tuple[str, str], tuple[int, ...]] = {}
+        self._kept = KeptIndexes()
 
     @classmethod
     def for_reading(
@@ -149,19 +150,28 @@ class ShardFiles:
             raise error(f"is not a whole Arrow file ({contents.size} of {self._entry(shard, file).size} bytes)")
         return MappedFile(contents, index, error)
 
-    def _local_index(self, shard: str, file: str) -> pa.Buffer | None:
-        """Map the index of a local file; None if it is missing, damaged or that of other contents."""
-        path = self.path(shard, range_index_file(file))
+    def _local_index(self, shard: str, file: str) -> MappedIndex | None:
+        """Return the index of a local file; None if it is missing, damaged or that of other contents."""
+        path = self._local_path(shard, range_index_file(file))
         try:
-            index, status = _map_file(path)
             sha256 = self._entry(shard, file).sha256
+            if (kept := self._kept.get(path)) is not None and kept.version == _version(os.stat(path), sha256):
+                return kept
+            contents, status = _map_file(path)
         except (OSError, InputError):
             return None
-        if _intact.get(path) != _version(status, sha256):
-            if not is_index_of(memoryview(index), sha256):
+        version = _version(status, sha256)
+        if _intact.get(path) != version:
+            if not is_index_of(memoryview(contents), sha256):
                 return None
-            _intact[path] = _version(status, sha256)
+            _intact[path] = version
+        self._kept.offer(path, index := MappedIndex(contents, version))
         return index
+
+    def _local_path(self, shard: str, file: str) -> str:
+        path = self.path(shard, file)
+        # Only ``file://`` and ``~`` need a `Store`, which takes longer than mapping the file.
+        return Store(path).root if ":" in path or path.startswith("~") else path
 
     def require_intact(self, shard: str, file: str) -> None:
         """Check the SHA-256 of a local file, unless this process has. Without ``done.json``, it may be unknown."""
@@ -179,7 +189,7 @@ class ShardFiles:
 
     def _map(self, shard: str, file: str) -> tuple[pa.Buffer, os.stat_result]:
         try:
-            contents, status = _map_file(self.path(shard, file))
+            contents, status = _map_file(self._local_path(shard, file))
         except FileNotFoundError:
             raise self._missing_error(shard, file) from None
         self._require_expected(shard, file, status)
@@ -275,7 +285,7 @@ class ShardFiles:
 
 def _map_file(path: str) -> tuple[pa.Buffer, os.stat_result]:
     """The file is closed and stays mapped: a large dataset has more files than a process may have open."""
-    with pa.memory_map(Store(path).root) as source:
+    with pa.memory_map(path) as source:
         return source.read_buffer(), os.fstat(source.fileno())
 
 
