@@ -1,6 +1,7 @@
 """Settings of Ray Data that older versions of Ray lack, or with which they fail."""
 
 import inspect
+import logging
 from functools import cache
 from importlib import import_module
 from typing import Any
@@ -10,6 +11,9 @@ from gblend.supported import minor_version
 
 NOISY_LOGGERS = ("ray.data._internal.progress", "ray.data._internal.execution.resource_manager")
 """They warn that progress bars are off, and in Ray 2.55 that the object store has its default size."""
+
+LOG_LEVELS = {"ray.data": logging.WARNING, **dict.fromkeys(NOISY_LOGGERS, logging.ERROR)}
+"""For a process that executes datasets. Ray Data would log several lines for each, and gblend shows the progress."""
 
 SPARE_RULE = "ray.data._internal.cluster_autoscaler.rate_based_cluster_autoscaler:select_over_utilized_shapes"
 """Since Ray 2.61, it requests one more task or actor of each shape of resources that fills half of its nodes."""

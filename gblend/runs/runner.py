@@ -155,7 +155,7 @@ class Runner:
             checkpoints.delete()  # The run may have been stopped just before it deleted them itself.
             return finished
         if finished is not None and not is_final and distributed.rank() == 0:
-            logger.info(f"{spec.name} had diverged, and is tried again")
+            logger.info(f"{self._title(spec)} had diverged, and is tried again")
             return_to_last_finite(directory, checkpoints.settings)
         missing = [head for head in needed_runs(spec, self.data.modalities, self.config) if head not in needed]
         if missing:
@@ -214,8 +214,8 @@ class Runner:
         is_unchanged = trainer is not None and trainer.kept_epoch == 0 and not trainer.train_state.has_diverged
         if is_unchanged and self.config.keep_epoch_0 != "always":
             logger.info(
-                f"{self._title(run)} keeps the model of epoch 0, the fitted heads, because training has not made it "
-                "better; try another --optim.learning-rate, or --keep-epoch-0 never"
+                f"{self._title(run.spec)} keeps the model of epoch 0, the fitted heads, because training has not "
+                "made it better; try another --optim.learning-rate, or --keep-epoch-0 never"
             )
         log.replace_later()  # The services may have the result of an attempt that diverged, or was built on one.
         log.write(result)  # Before the run counts as finished, because nothing opens its log after that.
@@ -227,7 +227,7 @@ class Runner:
 
     def _train(self, run: RunSetup, saved: CheckpointManager, log: RunLog) -> Trainer:
         """Train from the newest checkpoint, or from the start."""
-        title = self._title(run)
+        title = self._title(run.spec)
         resumed = state_to_resume(saved, find_method(run.spec.method), title=title)
         recorder = None
         if distributed.rank() == 0:
@@ -262,6 +262,6 @@ class Runner:
     def _make_trainer(self, run: RunSetup, parts: TrainerParts) -> Trainer:
         return make_trainer(run, parts, compute=self.compute, device=self.device)
 
-    def _title(self, run: RunSetup) -> str:
-        method = self.method_names.get(run.spec.method, run.spec.method)
-        return with_label(self.label, f"{method} seed {run.spec.seed}")
+    def _title(self, spec: RunSpec) -> str:
+        method = self.method_names.get(spec.method, spec.method)
+        return with_label(self.label, f"{method} seed {spec.seed}")

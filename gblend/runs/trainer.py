@@ -155,7 +155,7 @@ class Trainer(RunState):
             self.recorder.progress.show_weights(super_epoch, weights, shrinkage=shrinkage)
             if (noisy := [*filter(is_noisy, estimates)]) and not any(map(is_noisy, self.estimates[:known])):
                 warning = noise_warning(noisy, [self.config.to_json()])
-                logging.getLogger(RUN_NOTES).warning(f"warning: {self.spec.method} seed {self.spec.seed}: {warning}")
+                logging.getLogger(RUN_NOTES).warning(f"warning: {self.recorder.progress.title}: {warning}")
         return weights
 
     def _start(self) -> None:
@@ -225,8 +225,8 @@ class Trainer(RunState):
             if epoch > 0 or self.selection.has_fitted_start:
                 has_holdout = len(self.data.heldout) > 0 and not self.data.trains_on_heldout
                 self.recorder.progress.show_scores(record, epochs=self.config.epochs, has_holdout=has_holdout)
-            if epoch == first_judged_epoch(self.config) and (warning := self.learning_warning(epoch)):
-                logging.getLogger(RUN_NOTES).warning(f"warning: {warning}")
+            if epoch == first_judged_epoch(self.config) and (warning := self.measured.learning_warning(epoch)):
+                logging.getLogger(RUN_NOTES).warning(f"warning: {self.recorder.progress.title}: {warning}")
 
     def _refit(self) -> None:
         if self.refit_state is None:

@@ -10,6 +10,7 @@ of the CPUs that training leaves.
 """
 
 import json
+import logging
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from dataclasses import asdict
 from functools import lru_cache, partial
@@ -30,7 +31,7 @@ from gblend.data.stored_clip_dataset import BatchIndex, StoredClipDataset
 from gblend.errors import InputError
 from gblend.pipelines.node_expectations import PACKAGES, expect_packages
 from gblend.process.node_check import MISMATCH, checked_task, expect_gblend
-from gblend.ray_internals.data import request_no_spare_nodes, reserve_nothing
+from gblend.ray_internals.data import LOG_LEVELS, request_no_spare_nodes, reserve_nothing
 from gblend.workers.resources import OPEN_SETS
 from gblend.workers.task_expectations import KnownDatasets, expect_dataset
 
@@ -53,6 +54,8 @@ PREFETCHED_BATCHES = 2
 
 def feed_from_ray(data: RunData, *, readers: int, device: torch.device) -> None:
     """Let Ray Data read all clips of this worker, with this number of CPUs. The worker trains on ``device``."""
+    for name, level in LOG_LEVELS.items():
+        logging.getLogger(name).setLevel(level)
     sets = {"train": data.train, "heldout": data.heldout, **data.splits}
     stored_sets = {name: clips for name, clips in sets.items() if isinstance(clips, StoredClipDataset)}
     loader = RayLoader(stored_sets, readers=readers, device=device)

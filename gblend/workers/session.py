@@ -27,7 +27,7 @@ from gblend.process.reservation import set_reservation
 from gblend.process.system import machine_free_bytes, require_unix, short_temporary_directory
 from gblend.process.termination import keep_sigterm_handler
 from gblend.ray_internals.access import LOOPBACK_ENVIRONMENT, WITHOUT_UV_HOOK, private_access
-from gblend.ray_internals.data import NOISY_LOGGERS
+from gblend.ray_internals.data import LOG_LEVELS
 from gblend.ray_internals.submission import is_ray_client, read_reservation
 from gblend.storage.scratch import Scratch, make_scratch
 from gblend.supported import RAY_REMEDY, is_untested
@@ -102,9 +102,8 @@ def connect(*, num_cpus: int | None = None, uses_ray_data: bool = False) -> Iter
         return
     if uses_ray_data:
         import_module("ray.data")  # A later import would reset the levels of its loggers.
-    levels: dict[str, int] = dict.fromkeys(("ray.data", "ray.train", "ray.tune"), logging.WARNING)
+    levels: dict[str, int] = dict.fromkeys(("ray.train", "ray.tune"), logging.WARNING) | LOG_LEVELS
     variables = {ACCELERATOR_OVERRIDE: os.environ.get(ACCELERATOR_OVERRIDE, "0")}
-    levels |= dict.fromkeys(NOISY_LOGGERS, logging.ERROR)
     access = nullcontext()
     if not os.environ.get("RAY_ADDRESS"):
         access = private_access()
