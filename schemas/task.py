@@ -8,9 +8,9 @@ import json
 from collections import Counter
 from collections.abc import Mapping
 from dataclasses import dataclass
-from itertools import accumulate
 from typing import Any, Literal
 
+import numpy as np
 import pyarrow as pa
 
 from gblend.errors import InputError
@@ -76,8 +76,7 @@ def class_names(labels: pa.Array, task: Task) -> pa.Array:
     classes = pa.array(task.classes)
     if task.kind == "single":
         return classes.take(labels)
-    lengths = labels.value_lengths().fill_null(0).to_pylist()
-    offsets = pa.array([0, *accumulate(lengths)], pa.int32())
+    offsets = pa.array(np.append(0, np.cumsum(labels.value_lengths().fill_null(0).to_numpy())), pa.int32())
     return pa.ListArray.from_arrays(offsets, classes.take(labels.flatten()), mask=labels.is_null())
 
 

@@ -1,7 +1,7 @@
 """Hashes that tell whether two runs have the same data.
 
 Stored runs have these hashes, so the bytes that are hashed must never change: they are what `json.dumps` returns for
-the whole lists. They are made piece by piece, because the lists of two million clips would take gigabytes.
+the whole lists. They are made piece by piece in Arrow, because the lists of two million clips would take gigabytes.
 """
 
 import hashlib
@@ -11,10 +11,12 @@ from dataclasses import dataclass
 from itertools import chain
 from typing import Any, Literal
 
+import numpy as np
 import pyarrow as pa
 
 from gblend.data.clip_index import ClipIndex
-from gblend.data.text_column import CHUNK_ROWS, chunks_of
+from gblend.data.json_texts import json_rows, json_texts
+from gblend.data.text_column import slices_of
 from gblend.schemas import FeatureSpec, Task, TensorSpec
 from gblend.schemas.features import fingerprint_of
 from gblend.schemas.tables import AUDIO_URI, FRAME_RATE, pc
@@ -70,8 +72,8 @@ def sources_fingerprint(annotations: pa.Table, clip_ids: Any) -> str:
         if pa.types.is_floating(column.type):
             digest.update(column.fill_null(-1.0).to_numpy().astype("<f8").tobytes())
         else:
-            for chunk in chunks_of(column.fill_null("")):
-                digest.update("\0".join(chunk).encode())
+            for texts in slices_of(column.fill_null("").combine_chunks()):
+                digest.update(_joined(texts, "\0").encode())
     return digest.hexdigest()[:16]
 
 
@@ -83,14 +85,19 @@ def annotations_fingerprint(
     It does not depend on the modalities or shards, nor on the fold: all folds of a column have the same annotations, so
     splits do not count if a fold decides them.
     """
-    tables = []
-    for split, index in indexes.items():
-        columns = [index.clip_ids.array, index.groups.array, pa.repeat(split if splits == "given" else "", len(index))]
-        columns += [class_names(index.labels[key], task) for key, task in tasks.items()]
-        tables.append(pa.table(columns, names=[str(number) for number in range(len(columns))]))
-    batches = pa.concat_tables(tables).sort_by("0").to_batches(CHUNK_ROWS)
+    clip_ids = pa.concat_arrays([index.clip_ids.array for index in indexes.values()])
+    groups = pa.concat_arrays([index.groups.array for index in indexes.values()])
+    labels = {key: pa.concat_arrays([index.labels[key] for index in indexes.values()]) for key in tasks}
+    split_names = pa.array([split if splits == "given" else "" for split in indexes], pa.string())
+    split_ends = np.cumsum([len(index) for index in indexes.values()])
+
+    def rows_json(rows: pa.Array) -> pa.Array:
+        of_rows = split_names.take(np.searchsorted(split_ends, rows.to_numpy().astype(np.int64), side="right"))
+        names = [class_names(labels[key].take(rows), task) for key, task in tasks.items()]
+        return json_rows([clip_ids.take(rows), groups.take(rows), of_rows, *names])
+
     digest = hashlib.sha256()
-    for piece in _list_json(list(zip(*batch.to_pydict().values(), strict=True)) for batch in batches):
+    for piece in _list_json(map(rows_json, slices_of(pc.sort_indices(clip_ids)))):
         digest.update(piece.encode())
     return digest.hexdigest()[:16]
 
@@ -98,27 +105,36 @@ def annotations_fingerprint(
 def _index_json(index: ClipIndex) -> Iterator[str]:
     """Yield the JSON of [ids, labels, groups]. With several tasks, the labels are an object with a list for each."""
     yield "["
-    yield from _list_json(chunks_of(index.clip_ids.array))
+    yield from _array_json(index.clip_ids.array)
     yield ", "
     if "" in index.labels:
-        yield from _list_json(chunks_of(index.labels[""]))
+        yield from _array_json(index.labels[""])
     else:
         for number, (key, column) in enumerate(index.labels.items()):
             yield f"{', ' if number else '{'}{json.dumps(key)}: "
-            yield from _list_json(chunks_of(column))
+            yield from _array_json(column)
         yield "}"
     yield ", "
-    yield from _list_json(chunks_of(index.groups.array))
+    yield from _array_json(index.groups.array)
     yield "]"
 
 
-def _list_json(chunks: Iterable[list]) -> Iterator[str]:
-    """Yield the JSON of a list, given its parts.
+def _array_json(values: pa.Array) -> Iterator[str]:
+    return _list_json(map(json_texts, slices_of(values)))
 
-    >>> "".join(_list_json([[1, "é"], [], [None]])) == json.dumps([1, "é", None])
-    True
+
+def _list_json(chunks: Iterable[pa.Array]) -> Iterator[str]:
+    """Yield the JSON of a list, given that of its items in chunks.
+
+    >>> "".join(_list_json(pa.array(chunk, pa.string()) for chunk in (["1", "2"], [], ["null"])))
+    '[1, 2, null]'
     """
     yield "["
-    for number, chunk in enumerate(filter(None, chunks)):
-        yield (", " if number else "") + json.dumps(chunk)[1:-1]
+    for number, chunk in enumerate(filter(len, chunks)):
+        yield (", " if number else "") + _joined(chunk, ", ")
     yield "]"
+
+
+def _joined(texts: pa.Array, separator: str) -> str:
+    one_list = pa.ListArray.from_arrays(pa.array([0, len(texts)], pa.int32()), texts.cast(pa.string()))
+    return pc.binary_join(one_list, separator)[0].as_py()

@@ -194,13 +194,13 @@ def join_clips(parts: Sequence[WindowDataset]) -> StoredClipDataset:
     table = pa.Table.from_batches([part.index.to_arrow() for part in stored]).combine_chunks()
     index = ClipIndex.from_arrow(table.to_batches()[0])
     _, first = np.unique(index.clip_ids.codes(), return_index=True)
-    return stored[0].with_index(index.take(np.sort(first)))
+    return stored[0].with_index(index if len(first) == len(index) else index.take(np.sort(first)))
 
 
 def without_heldout(data: RunData) -> RunData:
     """Return the data without V among the training clips."""
-    train, heldout = cast(StoredClipDataset, data.train), set(data.heldout_ids)
-    rest = train.with_index(train.index.take(np.array([clip not in heldout for clip in train.index.clip_ids])))
+    train = cast(StoredClipDataset, data.train)
+    rest = train.with_index(train.index.take(~train.index.clip_ids.is_in(data.heldout_ids)))
     return replace(with_training_clips(data, rest), trains_on_heldout=False)
 
 

@@ -47,10 +47,11 @@ def balanced_weights(labels: Mapping[str, pa.Array], tasks: Mapping[str, Task]) 
     total = np.zeros(len(next(iter(labels.values()))))
     for key, column in labels.items():
         clips, classes = clips_and_classes(column)
-        empty = np.setdiff1d(np.flatnonzero(column.is_valid().to_numpy(zero_copy_only=False)), clips)
+        is_empty = column.is_valid().to_numpy(zero_copy_only=False) & (np.bincount(clips, minlength=len(total)) == 0)
+        empty = np.flatnonzero(is_empty)
         clips, classes = np.append(clips, empty), np.append(classes, np.full(len(empty), len(tasks[key].classes)))
         weights = np.bincount(clips, weights=1 / np.bincount(classes)[classes], minlength=len(total))
-        total += weights / len(np.unique(classes))
+        total += weights / np.count_nonzero(np.bincount(classes))
     return total
 
 

@@ -14,6 +14,7 @@ import pyarrow as pa
 from jaxtyping import Bool, Float
 
 from gblend.data.clip_index import ClipIndex, read_index
+from gblend.data.sorting import sorted_unique
 from gblend.errors import InputError, shorten
 from gblend.holdout import Label
 from gblend.schemas import DatasetInfo, Task
@@ -90,7 +91,7 @@ def _read_clips(
 ) -> ClipIndex:
     batches = [read_index(data, info, split, modalities).to_arrow() for split in info.splits]
     index = ClipIndex.from_arrow(pa.Table.from_batches(batches).combine_chunks().to_batches()[0])
-    is_chosen = np.array([clip in clip_ids for clip in index.clip_ids])
+    is_chosen = index.clip_ids.is_in(clip_ids)
     if not is_chosen.any():
         raise InputError(f"none of the {len(clip_ids)} clips of the run's fold could be stored; see `gblend inspect`")
     return index.take(is_chosen)
@@ -322,7 +323,7 @@ def clips_and_classes(labels: pa.Array) -> tuple[np.ndarray, np.ndarray]:
     clips = np.repeat(np.arange(len(labels)), pc.list_value_length(labels).fill_null(0).to_numpy())
     classes = pc.list_flatten(labels).to_numpy()
     bound = int(classes.max(initial=0)) + 1
-    return np.divmod(np.unique(clips * bound + classes), bound)
+    return np.divmod(sorted_unique(clips * bound + classes), bound)
 
 
 def count_classes(labels: pa.Array, classes: int) -> list[int]:

@@ -32,8 +32,8 @@ class TextColumn(Sequence[str]):
         return TextColumn(self.array[at]) if isinstance(at, slice) else self.array[at].as_py()
 
     def __iter__(self) -> Iterator[str]:
-        for chunk in chunks_of(self.array):
-            yield from chunk
+        for chunk in slices_of(self.array):
+            yield from chunk.to_pylist()
 
     def __eq__(self, other: object) -> bool:
         if isinstance(other, TextColumn):
@@ -66,7 +66,7 @@ class TextColumn(Sequence[str]):
         return self.array.filter(self.is_in(other)).unique().to_pylist()
 
 
-def chunks_of(values: pa.Array | pa.ChunkedArray) -> Iterator[list]:
-    """Yield the values of an array as lists of limited length."""
+def slices_of(values: pa.Array) -> Iterator[pa.Array]:
+    """Yield an array in slices of limited length."""
     for start in range(0, len(values), CHUNK_ROWS):
-        yield values.slice(start, CHUNK_ROWS).to_pylist()
+        yield values.slice(start, CHUNK_ROWS)

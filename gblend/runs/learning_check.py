@@ -38,11 +38,13 @@ def first_judged_epoch(config: TrainConfig) -> int:
 def beats_guessing(outputs: HeadOutputs) -> bool:
     """Whether a head of a task clearly beats guessing on some clips, although it is the best of several."""
     metric = "mAP" if outputs.labels.ndim == 2 else ACCURACY
+    limits: dict[bytes, float] = {}  # Most heads count the same clips, and guessing a mAP takes seconds.
     for log_probs, counted in zip(outputs.log_probs, outputs.counted, strict=True):
         labels = outputs.labels[counted]
         if len(labels) and (labels.ndim == 1 or labels.any()):
-            limit = guess([labels], metric, methods=len(outputs.heads)).limit
-            if metrics_of(log_probs[counted], labels)[metric] > limit + MIN_LEAD:
+            if (clips := counted.tobytes()) not in limits:
+                limits[clips] = guess([labels], metric, methods=len(outputs.heads)).limit
+            if metrics_of(log_probs[counted], labels)[metric] > limits[clips] + MIN_LEAD:
                 return True
     return False
 

@@ -4,20 +4,24 @@ So a job notices media files that were replaced by others with the same name and
 file is marked as outdated if stored clips may be older than its digest, as after a download that was completed.
 """
 
-from collections.abc import Collection, Mapping
+from collections.abc import Collection, Iterator, Mapping
 from dataclasses import dataclass
 
 import pyarrow as pa
 import pyarrow.parquet as pq
 
 from gblend.errors import InputError
-from gblend.pipelines.media.digests import Digest
+from gblend.pipelines.media.digests import NO_DIGEST, Digest
+from gblend.schemas.tables import pc
 from gblend.storage.files import Store
 
 MEDIA_FILE = "media.parquet"
 
 OUTDATED = "outdated"
 """Column with the marks. It is missing if no file has one."""
+
+CHUNK_FILES = 2**14
+"""Number of digests that `read_digests_of` parses at a time."""
 
 
 @dataclass(frozen=True, kw_only=True, slots=True)
@@ -38,6 +42,18 @@ def read_digests(store: Store) -> dict[str, Digest]:
     """Return the stored digests by file. Datasets of earlier releases may have none."""
     texts, _ = _read_texts(store)
     return {uri: Digest.parse(text) for uri, text in texts.items()}
+
+
+def read_digests_of(store: Store, uris: pa.Array) -> Iterator[dict[str, Digest]]:
+    """Yield the stored digests of some distinct files in chunks, with `NO_DIGEST` for those without one."""
+    table = _read_table(store)
+    table = table.filter(pc.is_in(table["uri"], value_set=uris))
+    for batch in table.to_batches(CHUNK_FILES):
+        yield dict(zip(batch["uri"].to_pylist(), map(Digest.parse, batch["digest"].to_pylist()), strict=True))
+    if len(table) < len(uris):
+        others = uris.filter(pc.invert(pc.is_in(uris, value_set=table["uri"])))
+        for start in range(0, len(others), CHUNK_FILES):
+            yield dict.fromkeys(others.slice(start, CHUNK_FILES).to_pylist(), NO_DIGEST)
 
 
 def compare_digests(store: Store, now: Mapping[str, Digest]) -> ComparedDigests:
@@ -63,15 +79,19 @@ def compare_digests(store: Store, now: Mapping[str, Digest]) -> ComparedDigests:
     )
 
 
-def _read_texts(store: Store) -> tuple[dict[str, str], set[str]]:
-    """Return the digests as they are stored, and the marked files. Parsing millions of digests takes seconds."""
+def _read_table(store: Store) -> pa.Table:
     stored = store.read(MEDIA_FILE)
     if stored is None:
-        return {}, set()
+        return pa.table({"uri": pa.array([], pa.string()), "digest": pa.array([], pa.string())})
     try:
-        table = pq.ParquetFile(pa.BufferReader(stored)).read(use_threads=False)
+        return pq.ParquetFile(pa.BufferReader(stored)).read(use_threads=False)
     except (pa.ArrowInvalid, OSError) as error:
         raise InputError(f"{store.url}/{MEDIA_FILE} is damaged ({error}); delete it and rerun") from None
+
+
+def _read_texts(store: Store) -> tuple[dict[str, str], set[str]]:
+    """Return the digests as they are stored, and the marked files. Parsing millions of digests takes seconds."""
+    table = _read_table(store)
     marked = table["uri"].filter(table[OUTDATED]).to_pylist() if OUTDATED in table.column_names else ()
     return dict(zip(table["uri"].to_pylist(), table["digest"].to_pylist(), strict=True)), set(marked)
 

@@ -9,4 +9,5 @@ label_agreement.py  whether other clips with its ids are the same clips
 begun_basis.py      the modalities, lengths and statistics that begun work keeps
 starting_weights.py checksums of initial weights
 seen_clips.py       the clips that a model has trained on; leaks.py has the notes on scores that include them
+seen_keys.py        the hashes by which it knows them
 """

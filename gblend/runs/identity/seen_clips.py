@@ -3,45 +3,36 @@
 Media files are known by their contents, and by their names where contents cannot be compared. Tensors of the user are
 known by their values, because their ids may be row numbers.
 
-A key is a hash of 56 bits. All keys of a run are one sorted column, of which Parquet stores the differences. That takes
+All keys of a run are one sorted column, of which Parquet stores the differences. That takes
 about 5 bytes per key, and a clip has three to five keys. Among two million clips on both sides, none matches by chance.
 """
 
 import json
 from collections.abc import Iterable, Iterator, Mapping, Sequence
-from dataclasses import dataclass, field
-from hashlib import sha256
+from dataclasses import dataclass, field, replace
 
 import numpy as np
 import pyarrow as pa
 import pyarrow.parquet as pq
-from jaxtyping import Bool, Int64
+from jaxtyping import Int64
 
+from gblend.data.json_texts import json_rows, with_items
 from gblend.data.run_data import RunData, join_clips
+from gblend.data.sorting import sorted_unique
 from gblend.data.stored_clip_dataset import StoredClipDataset
+from gblend.data.text_column import CHUNK_ROWS
 from gblend.errors import InputError
 from gblend.pipelines.media.digests import NO_DIGEST, VARIABLE_RATE, Digest
 from gblend.pipelines.media.names import is_frame_folder
-from gblend.pipelines.shards.media_digests import read_digests
+from gblend.pipelines.shards.media_digests import read_digests_of
+from gblend.process.progress import counted_lines
+from gblend.runs.identity.seen_keys import ABSENT, Keys, Mask, are_categories, hash_keys, stored_tensor_keys
 from gblend.runs.identity.youtube_origins import file_name, named_origin, stored_origins
 from gblend.schemas import Task
-from gblend.schemas.layout import feature_file
+from gblend.schemas.tables import pc
 from gblend.schemas.task import class_names
 from gblend.storage.documents import DAMAGED
 from gblend.storage.files import Store, read_bytes, write_bytes
-
-KEY_BYTES = 7
-
-ABSENT = -1
-"""Stands for the key of a tensor that a clip lacks."""
-
-MAX_COPIES = 4
-MAX_CATEGORY_VALUES = 7
-"""Clips with equal tensors are copies, unless there are more than `MAX_COPIES` of them and the tensors have at most
-this many distinct values, as one-hot codes and ratings do."""
-
-Mask = Bool[np.ndarray, " _clips"]
-Keys = Int64[np.ndarray, " _clips"]
 
 
 @dataclass(frozen=True, kw_only=True, slots=True, eq=False)
@@ -199,7 +190,7 @@ class SeenClips:
         return [name for name in self.tensors if name in clips.tensors]
 
     def _count(self, kind: str, texts: Iterable[str]) -> np.ndarray:
-        return self._occurrences(_keys(kind, texts))
+        return self._occurrences(hash_keys(kind, texts))
 
     def _occurrences(self, keys: np.ndarray) -> np.ndarray:
         return np.searchsorted(self.keys, keys, "right") - np.searchsorted(self.keys, keys, "left")
@@ -209,21 +200,35 @@ def identify_stored_clips(clips: StoredClipDataset, runs: Sequence[SeenClips]) -
     """Return what these runs need to recognize the clips of a dataset."""
     has_files = any(run.stores for run in runs)
     modalities = [name for name in clips.columns if any(name in run.tensors for run in runs)]
+    digests: dict[str, Digest] = {}
+    if has_files and clips.reader.info.features.modalities:
+        for chunk in read_digests_of(Store(clips.reader.files.data), clips.index.uris.array.unique()):
+            digests |= chunk
     return ScoredClips(
         clip_ids=list(clips.index.clip_ids),
         uris=list(clips.index.uris),
-        digests=read_digests(Store(clips.reader.files.data))
-        if has_files and clips.reader.info.features.modalities
-        else {},
-        tensors=dict(zip(modalities, _stored_tensor_keys(clips, modalities).T, strict=True)),
-        origins=stored_origins(clips) if has_files else (),
+        digests=digests,
+        tensors=dict(zip(modalities, stored_tensor_keys(clips, modalities).T, strict=True)),
+        origins=list(stored_origins(clips)) if has_files else (),
     )
 
 
 def label_texts(labels: Mapping[str, pa.Array], tasks: Mapping[str, Task]) -> list[str]:
-    """Return the class names of each clip as one text, given its labels by task key."""
-    columns = [class_names(labels[key], task).to_pylist() for key, task in tasks.items()]
-    return [json.dumps([sorted(c) if isinstance(c, list) else c for c in row]) for row in zip(*columns, strict=True)]
+    """Return the class names of each clip as one text, given its labels by task key.
+
+    >>> label_texts({"": pa.array([[0, 1], None])}, {"": Task(name="a", kind="multi", classes=("y", "x"))})
+    ['[["x", "y"]]', '[null]']
+    """
+    return json_rows([_sorted_names(labels[key], task) for key, task in tasks.items()]).to_pylist()
+
+
+def _sorted_names(labels: pa.Array, task: Task) -> pa.Array:
+    names = class_names(labels, task)
+    if task.kind == "single":
+        return names
+    ranks = np.argsort(sorted(range(len(task.classes)), key=task.classes.__getitem__))
+    order = np.lexsort((ranks[labels.flatten().to_numpy()], pc.list_parent_indices(names).to_numpy()))
+    return with_items(names, names.flatten().take(order))
 
 
 def _labelled_names(uris: Iterable[str], labels: Iterable[str]) -> list[str]:
@@ -234,44 +239,41 @@ def tensor_keys(clips: Iterable[Mapping[str, np.ndarray]]) -> dict[str, Keys]:
     """Return `ScoredClips.tensors`, given the tensors of each clip by modality."""
     rows = []
     for tensors in clips:
-        rows.append({name: _keys(f"tensor {name}", [values.tobytes()])[0] for name, values in tensors.items()})
+        rows.append({name: hash_keys(f"tensor {name}", [values.tobytes()])[0] for name, values in tensors.items()})
     modalities = {name for row in rows for name in row}
     return {name: np.array([row.get(name, ABSENT) for row in rows], np.int64) for name in modalities}
 
 
 def copies_of_tensors(clips: StoredClipDataset) -> Int64[np.ndarray, " clips"]:
     """Return a number for each clip, which clips share whose tensors are copies of each other."""
-    keys = _stored_tensor_keys(clips, list(clips.columns))
+    keys = stored_tensor_keys(clips, list(clips.columns))
     _, firsts, sets, sizes = np.unique(keys, axis=0, return_index=True, return_inverse=True, return_counts=True)
     sets = sets.reshape(-1)
-    is_category = _are_categories(clips, list(clips.columns), firsts=firsts, counts=sizes)
+    is_category = are_categories(clips, list(clips.columns), firsts=firsts, counts=sizes)
     return np.where(is_category[sets], np.arange(len(keys)), firsts[sets])
-
-
-def _are_categories(clips: StoredClipDataset, modalities: Sequence[str], *, firsts: Keys, counts: Keys) -> Mask:
-    """Return which sets of equal clips only share a category, given the first clip and the size of each set."""
-    is_category = counts > MAX_COPIES
-    frequent = np.flatnonzero(is_category)
-    values: list[set[float]] = [set() for _ in frequent]
-    if len(frequent):
-        for _, rows, tensors in _stored_tensors(clips.with_index(clips.index.take(firsts[frequent])), modalities):
-            for row, tensor in zip(rows.tolist(), tensors, strict=True):
-                values[row].update(np.unique(tensor)[: MAX_CATEGORY_VALUES + 1].tolist())
-    is_category[frequent] = [len(distinct) <= MAX_CATEGORY_VALUES for distinct in values]
-    return is_category
 
 
 def seen_files(files: Mapping[str, Digest], *, run: str = "", origins: Iterable[str] = ()) -> SeenClips:
     """Describe training files, given each path's digest or `NO_DIGEST`, and the `segment_origins` of their clips."""
-    names_by_store: dict[str, list[str]] = {}
-    for uri, digest in files.items():
-        names_by_store.setdefault(digest.store, []).append(file_name(uri))
-    digests = [str(digest) for digest in files.values() if digest != NO_DIGEST]
-    samples = [str(digest.of_samples()) for digest in files.values() if digest.whole]
-    known_origins = {*map(named_origin, files), *origins} - {""}
-    parts = [_keys("file", digests), _keys("samples", samples), _keys("origin", known_origins)]
-    parts += [_keys(f"name {store}", set(names)) for store, names in names_by_store.items()]
-    return SeenClips(run=run, stores=sorted(names_by_store), keys=np.sort(np.concatenate(parts)))
+    return replace(_describe_files([files], [hash_keys("origin", filter(None, origins))]), run=run)
+
+
+def _describe_files(chunks: Iterable[Mapping[str, Digest]], of_clips: Iterable[Keys]) -> SeenClips:
+    """Describe distinct files, of which only a chunk is in memory at a time. ``of_clips`` are further keys."""
+    stores: set[str] = set()
+    # The number of files with a digest tells a copy from a coincidence. Every other key is stored once.
+    counted, once = list[Keys](), list[Keys]()
+    for files in chunks:
+        of_chunk = {digest.store for digest in files.values()}
+        stores |= of_chunk
+        counted.append(hash_keys("file", filter(None, map(str, files.values()))))
+        counted.append(hash_keys("samples", (str(digest.of_samples()) for digest in files.values() if digest.whole)))
+        once.append(hash_keys("origin", filter(None, map(named_origin, files))))
+        for store in of_chunk:
+            once.append(hash_keys(f"name {store}", (file_name(uri) for uri, of in files.items() if of.store == store)))
+    distinct = sorted_unique(np.concatenate([*once, *of_clips]))
+    once.clear()
+    return SeenClips(stores=sorted(stores), keys=np.sort(np.concatenate([*counted, distinct])))
 
 
 def seen_in_training(data: RunData, refit_splits: Sequence[str]) -> SeenClips:
@@ -279,72 +281,61 @@ def seen_in_training(data: RunData, refit_splits: Sequence[str]) -> SeenClips:
     train = data.train
     heldout = data.heldout
     val = data.splits.get("val")
-    refitted = [data.splits[name] for name in refit_splits if name in data.splits]
     if data.inputs is None or not isinstance(train, StoredClipDataset) or not isinstance(heldout, StoredClipDataset):
         return SeenClips(is_known=False)
     if isinstance(val, StoredClipDataset):  # V may be a part of it.
         heldout = heldout.with_index(heldout.index.take(~heldout.index.clip_ids.is_in(val.index.clip_ids)))
-    clips = join_clips([train, heldout, *refitted])
+    refitted = [clips for name in refit_splits if isinstance(clips := data.splits.get(name), StoredClipDataset)]
+    sets = [train, heldout, *refitted]
 
     has_media = bool(data.inputs.features.modalities)
-    digests = read_digests(Store(clips.reader.files.data))
-    by_file = {uri: digests.get(uri, NO_DIGEST) for uri in clips.index.uris if has_media}
-    files = seen_files(by_file, origins=stored_origins(clips) if by_file else ())
+    files = _seen_media(sets) if has_media else SeenClips()
     parts = [files.keys]
-
-    if has_media:
-        parts.append(
-            _keys("labelled", set(_labelled_names(clips.index.uris, label_texts(clips.index.labels, clips.tasks))))
-        )
 
     reads_media = has_media and data.inputs.not_in_videos != data.inputs.modalities
     tensors = [] if reads_media else list(data.inputs.columns)
+    has_held_out = not refit_splits and not data.trains_on_heldout
     if tensors:
-        all_rows = _stored_tensor_keys(clips, tensors)
-        rows, firsts, counts = np.unique(all_rows, axis=0, return_index=True, return_counts=True)
-        is_category = _are_categories(clips, tensors, firsts=firsts, counts=counts)
-        keys = np.concatenate([rows, rows[is_category]])  # A repeated key identifies no clip.
-        parts.append(keys[keys != ABSENT])
-
-    if not refit_splits and not data.trains_on_heldout:
-        if tensors:
-            held_out = np.setdiff1d(_stored_tensor_keys(heldout, tensors), _stored_tensor_keys(train, tensors))
-            parts.append(_keys("held out", map(str, held_out[held_out != ABSENT])))
-        else:
-            parts.append(_keys("held out", heldout.index.clip_ids))
+        clips = join_clips(sets)
+        all_rows = stored_tensor_keys(clips, tensors)
+        parts.append(_identifying_keys(clips, tensors, all_rows))
+        if has_held_out:
+            of_heldout = np.unique(stored_tensor_keys(heldout, tensors))
+            is_trained = np.isin(of_heldout, sorted_unique(all_rows[: len(train)].ravel()), assume_unique=True)
+            parts.append(hash_keys("held out", map(str, of_heldout[~is_trained & (of_heldout != ABSENT)])))
+    elif has_held_out:
+        parts.append(hash_keys("held out", heldout.index.clip_ids))
     return SeenClips(stores=files.stores, tensors=tensors, has_labels=True, keys=np.sort(np.concatenate(parts)))
 
 
-def _keys(kind: str, values: Iterable[str] | Iterable[bytes]) -> Int64[np.ndarray, " values"]:
-    start = f"{kind}\0".encode()
-    hashes = (sha256(start + (each.encode() if isinstance(each, str) else each)).digest() for each in values)
-    return np.fromiter((int.from_bytes(each[:KEY_BYTES]) for each in hashes), np.int64)
+def _seen_media(sets: Sequence[StoredClipDataset]) -> SeenClips:
+    """Describe the media files of some sets of clips of one dataset, which may overlap."""
+    uris = pa.chunked_array([clips.index.uris.array for clips in sets]).unique()
+    add = counted_lines("keys of the clips", "files and labels", total=len(uris) + sum(map(len, sets)))
+
+    def files() -> Iterator[Mapping[str, Digest]]:
+        for chunk in read_digests_of(Store(sets[0].reader.files.data), uris):
+            yield chunk
+            add(len(chunk))
+
+    def of_clips() -> Iterator[Keys]:
+        for clips in sets:
+            yield hash_keys("origin", filter(None, stored_origins(clips)))
+            for start in range(0, len(clips), CHUNK_ROWS):
+                labels = {key: column.slice(start, CHUNK_ROWS) for key, column in clips.index.labels.items()}
+                names = _labelled_names(clips.index.uris[start : start + CHUNK_ROWS], label_texts(labels, clips.tasks))
+                yield hash_keys("labelled", names)
+                add(len(names))
+
+    return _describe_files(files(), of_clips())
 
 
-def _stored_tensor_keys(clips: StoredClipDataset, modalities: Sequence[str]) -> Int64[np.ndarray, "clips modalities"]:
-    keys = np.full((len(clips.index), len(modalities)), ABSENT)
-    for name, rows, tensors in _stored_tensors(clips, modalities):
-        keys[rows, modalities.index(name)] = _keys(f"tensor {name}", (tensor.tobytes() for tensor in tensors))
-    return keys
-
-
-def _stored_tensors(
-    clips: StoredClipDataset, modalities: Sequence[str]
-) -> Iterator[tuple[str, np.ndarray, list[np.ndarray]]]:
-    """Yield a modality, positions of clips and their values, shard by shard, which is much faster than clip by clip."""
-    index = clips.index
-    shards = index.shards.codes()
-    order = np.argsort(shards, kind="stable")
-    for of_shard in np.split(order, np.flatnonzero(np.diff(shards[order])) + 1):
-        for name in modalities:
-            present = of_shard[index.present[name][of_shard]]
-            if not len(present):
-                continue
-            table = clips.reader.files.read_table(index.shards[int(present[0])], feature_file(name))
-            column = table["values"].combine_chunks()
-            values = column.values.to_numpy()
-            starts = column.offsets.to_numpy()
-            yield name, present, [values[starts[row] : starts[row + 1]] for row in index.rows[present].tolist()]
+def _identifying_keys(clips: StoredClipDataset, tensors: Sequence[str], all_rows: np.ndarray) -> np.ndarray:
+    """Return the keys of each distinct clip, given those of every clip."""
+    rows, firsts, counts = np.unique(all_rows, axis=0, return_index=True, return_counts=True)
+    is_category = are_categories(clips, tensors, firsts=firsts, counts=counts)
+    keys = np.concatenate([rows, rows[is_category]])  # A repeated key identifies no clip.
+    return keys[keys != ABSENT]
 
 
 def write_seen(path: str, runs: Sequence[SeenClips]) -> None:

@@ -5,11 +5,11 @@ in the manifest. A cut clip that is named by its id alone has no origin: its man
 for it would change the annotations of stored datasets, so that their runs would count as outdated.
 """
 
-import posixpath
 import re
-from collections.abc import Iterable
+from collections.abc import Iterable, Iterator
 
 from gblend.data.stored_clip_dataset import StoredClipDataset
+from gblend.data.text_column import CHUNK_ROWS
 from gblend.schemas.tables import pc
 from gblend.storage.dataset_files import read_annotations_table
 
@@ -34,7 +34,7 @@ ONE_CASE = re.compile(r".[^A-Z]+|[^a-z]+")
 
 def file_name(uri: str) -> str:
     """Return the last part of a path, which is the same below any root."""
-    return posixpath.basename(uri.rstrip("/"))
+    return uri.rstrip("/").rpartition("/")[2]
 
 
 def named_origin(uri: str) -> str:
@@ -68,14 +68,15 @@ def segment_origins(uris: Iterable[str], starts_s: Iterable[float | None]) -> li
     ]
 
 
-def stored_origins(clips: StoredClipDataset) -> list[str]:
-    """Return `segment_origins` for the clips of a dataset; an empty list if no file is named as a whole video."""
-    file = clips.reader.info.annotations  # Release 0.1.0 stored none.
-    if not file or not any(map(_video_id, clips.index.uris)):
-        return []
+def stored_origins(clips: StoredClipDataset) -> Iterator[str]:
+    """Yield `segment_origins` for the clips of a dataset; nothing if no file is named as a whole video."""
+    file, uris = clips.reader.info.annotations, clips.index.uris  # Release 0.1.0 stored no annotations.
+    if not file or not any(map(_video_id, uris)):
+        return
     table = read_annotations_table(clips.reader.files.data, file, columns=["clip_id", "start_s"])
-    rows = pc.index_in(clips.index.clip_ids.array, value_set=table["clip_id"])
-    return segment_origins(clips.index.uris, table["start_s"].take(rows).to_pylist())
+    starts_s = table["start_s"].take(pc.index_in(clips.index.clip_ids.array, value_set=table["clip_id"]))
+    for start in range(0, len(uris), CHUNK_ROWS):
+        yield from segment_origins(uris[start : start + CHUNK_ROWS], starts_s.slice(start, CHUNK_ROWS).to_pylist())
 
 
 def _video_id(uri: str) -> str:

@@ -8,6 +8,7 @@ from gblend.jobs.cli import main
 from gblend.pipelines.media.digests import Digest
 from gblend.runs.identity import seen_clips
 from gblend.runs.identity.leaks import file_leaks
+from gblend.runs.identity.seen_keys import hash_keys
 from gblend.runs.identity.youtube_origins import segment_origins
 from gblend.schemas.run import SEEN_FILE
 from tests.support.fitted_runs import HERE
@@ -75,7 +76,7 @@ def test_a_word_of_eleven_letters_is_no_id_unless_it_has_the_span_of_kinetics(na
 
 def test_a_run_that_stored_only_names_recognizes_the_same_name():
     name = f"{VIDEO}_000030_000040.mp4"
-    former = seen_clips.SeenClips(stores=[""], keys=seen_clips._keys("name ", [name]))
+    former = seen_clips.SeenClips(stores=[""], keys=hash_keys("name ", [name]))
     scored = seen_clips.ScoredClips(clip_ids=[name], uris=[f"val/{name}"], digests={f"val/{name}": Digest.parse("9f")})
     assert former.match(scored).same_origin.tolist() == [True]
 
