@@ -75,6 +75,19 @@ class Sample:
     """Value of the function ``progress`` of `run_measured`."""
     cpu_s_by_kind: dict[str, float]
     """CPU time so far by `Process.kind`."""
+    time_s: float
+    """Time since the start of the command."""
+
+
+@dataclass(frozen=True, kw_only=True, slots=True)
+class ProcessUsage:
+    """What one process has used while a command ran."""
+
+    kind: str
+    is_command: bool
+    cpu_s: float
+    private_bytes: int
+    """Largest sample of its resident memory that is neither a file's nor shared."""
 
 
 @dataclass(frozen=True, kw_only=True, slots=True)
@@ -97,6 +110,8 @@ class Usage:
     """Largest resident memory of a single worker or decoder."""
     largest_process_bytes: int
     """Largest resident memory that any single process has had, also between samples."""
+    processes: tuple[ProcessUsage, ...]
+    """Also those that ran before the command, such as the idle workers of a cluster."""
 
 
 def read_process(pid: int) -> Process | None:
@@ -163,7 +178,13 @@ def run_measured(
     """Run a command to its end and measure it. Every sample stores the value of ``progress()``."""
     before = {process.pid: process.cpu_s for process in descendants(os.getpid())}
     last_samples: dict[tuple[int, int], Process] = {}
+    private_bytes: defaultdict[tuple[int, int], int] = defaultdict(int)
     trace: list[Sample] = []
+
+    def add_sample() -> None:
+        cpu_by_kind = _cpu_by_kind(last_samples.values(), before)
+        trace.append(Sample(progress=progress(), cpu_s_by_kind=cpu_by_kind, time_s=time.monotonic() - started_s))
+
     peak = peak_process = largest = 0
     started_s = time.monotonic()
     with adopted_orphans(), log.open("ab") as output:
@@ -174,8 +195,11 @@ def run_measured(
             last_samples.update({(process.pid, process.born_ticks): process for process in running})
             resident = [p.resident_bytes for p in tree if p.kind in ("worker", "decoder")]
             peak, peak_process = max(peak, sum(resident)), max([peak_process, *resident])
-            largest = max([largest, *(_peak_resident_bytes(process.pid) for process in tree)])
-            trace.append(Sample(progress=progress(), cpu_s_by_kind=_cpu_by_kind(last_samples.values(), before)))
+            largest = max([largest, *(_status_bytes(process.pid, "VmHWM") for process in tree)])
+            for process in running:
+                key = process.pid, process.born_ticks
+                private_bytes[key] = max(private_bytes[key], _status_bytes(process.pid, "RssAnon"))
+            add_sample()
             if time.monotonic() - started_s > timeout_s:
                 _kill(tree)
             time.sleep(SAMPLE_S)
@@ -183,7 +207,7 @@ def run_measured(
             if waited:
                 break
         child.returncode = os.waitstatus_to_exitcode(status)
-        trace.append(Sample(progress=progress(), cpu_s_by_kind=_cpu_by_kind(last_samples.values(), before)))
+        add_sample()
         wall_s = time.monotonic() - started_s
         _kill(orphans(before, grace_s=30.0))
     cpu_by_kind = _cpu_by_kind(last_samples.values(), before)
@@ -198,14 +222,23 @@ def run_measured(
         peak_bytes=peak,
         peak_process_bytes=peak_process,
         largest_process_bytes=largest,
+        processes=tuple(
+            ProcessUsage(
+                kind=process.kind,
+                is_command=process.pid == child.pid,
+                cpu_s=process.cpu_s - before.get(process.pid, 0.0),
+                private_bytes=private_bytes[key],
+            )
+            for key, process in last_samples.items()
+        ),
     )
 
 
-def _peak_resident_bytes(pid: int) -> int:
-    """Return the largest resident memory of a process so far; 0 if it has ended."""
+def _status_bytes(pid: int, field: str) -> int:
+    """Return a size in /proc/PID/status; 0 if the process has ended."""
     with suppress(OSError):
         for line in Path(f"/proc/{pid}/status").read_text().splitlines():
-            if line.startswith("VmHWM:"):
+            if line.startswith(f"{field}:"):
                 return int(line.split()[1]) * 1024
     return 0
 

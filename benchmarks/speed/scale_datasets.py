@@ -1,7 +1,7 @@
 """Inputs with the shape of Kinetics-400, AudioSet and EPIC-KITCHENS-100, and trivial content, for `benchmarks.scale`.
 
-Decoding millions of videos would take days here, so the first two are tables with two short vectors per clip. They
-have the real numbers of clips, classes and labels. The third has segments of long, tiny videos.
+The first two are tables with two short vectors per clip, and the real numbers of clips, classes and labels. The third
+has segments of long, tiny videos.
 """
 
 import os
@@ -46,12 +46,19 @@ def write_kinetics(folder: Path, clips: int) -> str:
 def write_audioset(folder: Path, clips: int) -> str:
     """527 classes with a long tail, and one to three of them per clip. Val is what `manifest audioset` holds out."""
     rng = np.random.default_rng(0)
-    drawn = np.sort(_long_tail(rng, 527, (clips, 3)), axis=1)
-    is_kept = (np.diff(drawn, axis=1, prepend=-1) > 0) & (rng.random(drawn.shape) < [1.0, 0.5, 0.5])
-    offsets, flat = np.concatenate([[0], np.cumsum(is_kept.sum(axis=1))]), drawn[is_kept]
-    labels = pa.ListArray.from_arrays(pa.array(offsets, pa.int32()), _names("event", 527, flat))
+    classes = audioset_labels(rng, clips)
+    offsets, flat = classes.offsets.to_numpy(), classes.values.to_numpy()
+    labels = pa.ListArray.from_arrays(classes.offsets, _names("event", 527, flat))
     signal = np.add.reduceat(rng.normal(size=(527, 2 * CHANNELS)).astype(np.float32)[flat], offsets[:-1])
     return _write_table(folder, labels, signal, _splits(np.arange(clips), val=0.1, test=0.01))
+
+
+def audioset_labels(rng: np.random.Generator, clips: int) -> pa.ListArray:
+    """Draw one to three of 527 classes for each clip."""
+    drawn = np.sort(_long_tail(rng, 527, (clips, 3)), axis=1)
+    is_kept = (np.diff(drawn, axis=1, prepend=-1) > 0) & (rng.random(drawn.shape) < [1.0, 0.5, 0.5])
+    offsets = np.concatenate([[0], np.cumsum(is_kept.sum(axis=1))])
+    return pa.ListArray.from_arrays(pa.array(offsets, pa.int32()), pa.array(drawn[is_kept], pa.int32()))
 
 
 def write_epic(folder: Path, clips: int) -> str:
