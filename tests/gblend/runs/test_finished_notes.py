@@ -4,8 +4,10 @@ import numpy as np
 import pytest
 
 import gblend as gb
+from gblend.methods import RunSpec
 from gblend.runs.finished_runs import read_run
 from gblend.runs.learning_check import NOT_LEARNING
+from gblend.runs.runner import Runner
 
 pytestmark = pytest.mark.in_process
 
@@ -38,6 +40,23 @@ def test_only_a_lead_on_val_withdraws_the_note_on_guessing(tmp_path, caplog, inf
     assert run.scores[informative] > 0.9
     assert NOT_LEARNING in caplog.text, "during the training"
     assert any(NOT_LEARNING in note for note in read_run(run.path).result.notes) == has_note
+
+
+def test_warnings_have_the_title_of_the_progress_lines(tmp_path, lines):
+    data = write_data(tmp_path / "noise", np.random.default_rng(0).normal(size=(len(LABELS), 4)))
+    config = CONFIG.with_settings({"blend.first_epochs": 1})
+    runner = Runner(
+        data=gb.load_run_data(data.path, config),
+        config=config,
+        data_path=data.path,
+        label="trial 3",
+        method_names={"online": "shown"},
+    )
+    runner.run(RunSpec(method="online", seed=0), str(tmp_path / "run"))
+    warnings = [line for line in lines if line.startswith("warning: ")]
+    assert any(NOT_LEARNING in line for line in warnings)
+    assert any("mostly chance" in line for line in warnings)
+    assert all(line.startswith("warning: trial 3: shown seed 0: ") for line in warnings)
 
 
 @pytest.mark.parametrize("shrinkage", [0.0, 1.0])

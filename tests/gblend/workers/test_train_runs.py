@@ -188,7 +188,7 @@ def test_runs_of_one_worker_give_the_same_bits_on_a_cluster_after_a_kill(data, a
 
 
 @pytest.mark.release
-def test_runs_whose_clips_ray_data_reads_give_the_same_bits_as_without_ray(data, alone, tmp_path, ray_session):
+def test_runs_whose_clips_ray_data_reads_give_the_same_bits_as_without_ray(data, alone, tmp_path, ray_session, capsys):
     """One run reads a single modality, and the other one reads all clips, also for probes."""
     compute = ComputeConfig(ingest="ray")
     plan = plan_runs(data, tmp_path, compute, methods=("uni:rgb", "online"))
@@ -196,6 +196,7 @@ def test_runs_whose_clips_ray_data_reads_give_the_same_bits_as_without_ray(data,
     assert [path.name for path in sorted(tmp_path.iterdir())] == ["online-s0", "uni-rgb-s0"]
     for directory in tmp_path.iterdir():
         assert_same_run(directory, alone / directory.name)
+    assert [line for line in capsys.readouterr().err.splitlines() if "INFO" in line] == []
 
 
 EPOCHS = {"uni:rgb": 4.0, "naive": 12.0, "equal": 12.0}
