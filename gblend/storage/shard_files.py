@@ -5,9 +5,9 @@
     a larger one, or without a cache         byte ranges (`gblend.storage.range_file`)
 
 `ShardFiles.for_reading` chooses. A name says nothing about the contents, because another job may make a shard again. So
-copies and byte ranges are checked against the checksums that the shards had when the job began, and a local file
-against the checksum that its ``done.json`` has when the file is opened. A plain ``ShardFiles(data)`` reads remote
-record batches unchecked, which suits a look at a few clips.
+copies and byte ranges are checked against the checksums that the shards had when the job began, and so is the
+index of a local file. Without an index, its ``done.json`` must still have that checksum when the file is opened. A
+plain ``ShardFiles(data)`` reads remote record batches unchecked, which suits a look at a few clips.
 
 Local bytes are checked as they are read: clips by the index of their file, if it has one, and a file that is read whole
 by its SHA-256.
@@ -144,11 +144,18 @@ class ShardFiles:
             return RangeFile(self.data, f"{shard}/{file}", self.stored(shard, file), self.cache)
         if not self.is_local or (index := self._local_index(shard, file)) is None:
             return self.open(shard, file)
-        contents, _ = self._map(shard, file)
-        error = partial(damaged_file_error, self.path(shard, file))
+        # The index is that of the expected file, so no byte of another file passes its checks.
+        contents, _ = self._map_unchecked(shard, file)
+        error = partial(self._mismatch_error, shard, file)
         if contents.size != self._entry(shard, file).size:
             raise error(f"is not a whole Arrow file ({contents.size} of {self._entry(shard, file).size} bytes)")
         return MappedFile(contents, index, error)
+
+    def _mismatch_error(self, shard: str, file: str, *problem: str) -> InputError:
+        """Return the error for a local file that does not match its index."""
+        if self._is_replaced(shard, file):
+            return changed_dataset_error(self.data)
+        return damaged_file_error(self.path(shard, file), *problem)
 
     def _local_index(self, shard: str, file: str) -> MappedIndex | None:
         """Return the index of a local file; None if it is missing, damaged or that of other contents."""
@@ -188,12 +195,15 @@ class ShardFiles:
             _intact[path] = _version(status, sha256)
 
     def _map(self, shard: str, file: str) -> tuple[pa.Buffer, os.stat_result]:
-        try:
-            contents, status = _map_file(self._local_path(shard, file))
-        except FileNotFoundError:
-            raise self._missing_error(shard, file) from None
+        contents, status = self._map_unchecked(shard, file)
         self._require_expected(shard, file, status)
         return contents, status
+
+    def _map_unchecked(self, shard: str, file: str) -> tuple[pa.Buffer, os.stat_result]:
+        try:
+            return _map_file(self._local_path(shard, file))
+        except FileNotFoundError:
+            raise self._missing_error(shard, file) from None
 
     def _missing_error(self, shard: str, file: str) -> InputError:
         return changed_dataset_error(self.data) if self._has_changed() else missing_file_error(self.path(shard, file))
@@ -222,14 +232,19 @@ class ShardFiles:
         A writer takes a file out of ``done.json`` before it replaces it. Large datasets open a file for nearly every
         sample, so ``done.json`` is read again only for another file under the name.
         """
-        expected = self._index.get((shard, file)) or self._of_shards.get((shard, file))
         version = (status.st_ino, status.st_mtime_ns, status.st_size)
-        if expected is None or self._checked.get((shard, file)) == version:
+        if self._expected(shard, file) is None or self._checked.get((shard, file)) == version:
             return
-        done = read_done(Store(self.data), shard)  # Readers need only the other files, so a copy may lack it.
-        if self._has_changed() if done is None else done.checksums.get(file) != expected.sha256:
+        if self._is_replaced(shard, file):
             raise changed_dataset_error(self.data)
         self._checked[shard, file] = version
+
+    def _expected(self, shard: str, file: str) -> IndexedFile | None:
+        return self._index.get((shard, file)) or self._of_shards.get((shard, file))
+
+    def _is_replaced(self, shard: str, file: str) -> bool:
+        done = read_done(Store(self.data), shard)  # Readers need only the other files, so a copy may lack it.
+        return self._has_changed() if done is None else done.checksums.get(file) != self._entry(shard, file).sha256
 
     def _has_changed(self) -> bool:
         return self._begun is not None and self._begun.has_changed()

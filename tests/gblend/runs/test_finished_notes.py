@@ -44,7 +44,7 @@ def test_only_a_lead_on_val_withdraws_the_note_on_guessing(tmp_path, caplog, inf
 
 def test_warnings_have_the_title_of_the_progress_lines(tmp_path, lines):
     data = write_data(tmp_path / "noise", np.random.default_rng(0).normal(size=(len(LABELS), 4)))
-    config = CONFIG.with_settings({"blend.first_epochs": 1})
+    config = CONFIG.with_settings({"blend.first_epochs": 1, "blend.shrinkage": 0.0})
     runner = Runner(
         data=gb.load_run_data(data.path, config),
         config=config,
