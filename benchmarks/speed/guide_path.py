@@ -6,13 +6,17 @@ with `COPIES` of each video and a job with one. Then all readers take turns at t
 reads log-mel. From S3, the time is that of the worker and its two loader processes, with the copy that pins a batch,
 and without the server. Each ratio is the median over the rounds.
 
+The peers are compared with the shards that `preprocess` plans for Kinetics, which repeat the same clips
+(`benchmarks.shared.repeated_dataset`). Nearly every window then maps its files, and most also read their indexes, which
+a real run does once in each loader process. The files are in the page cache.
+
 The rows with flow have the flags of that guide's section on flow, and read frames, flow and log-mel. A further table
 has the size of a clip, and what JPEG does to its flow (`benchmarks.speed.stored_flow`).
 
 The table in docs/benchmarks.md is from nine videos of 240 to 360 px, cut to 10 s: the samples of MMAction2 (3), decord
 (1), Synchformer (3) and video_features (2). The other readers crop before they resize, as gblend does. A loader writes
-each window into shared memory, and the worker copies the batch once, into pinned memory. Decoding takes three
-fifths of the time for a window from a disk.
+each window into shared memory, and the worker copies the batch once, into pinned memory. Of the time for a window
+from a disk, decoding takes three fifths, and converting colors, resizing and flipping a quarter.
 """
 
 import importlib.util
@@ -35,9 +39,11 @@ import pyarrow as pa
 from benchmarks.shared.job import ROOT, environment, extract_release, make_manifest, preprocess_command, tail
 from benchmarks.shared.object_store import object_store
 from benchmarks.shared.processes import run_measured
+from benchmarks.shared.repeated_dataset import planned_shards, repeat_dataset
 from benchmarks.shared.table import table
 from benchmarks.speed.peer_readers import CROP_PX, FRAMES, PEERS, Reader, draw_windows, write_mp4
 from benchmarks.speed.stored_flow import storage_table
+from gblend.schemas import Task
 from gblend.storage.h264 import H264Decoder
 
 RELEASE, RELEASE_COMMIT = "0.6.0", "709d3596"
@@ -47,6 +53,11 @@ FLAGS = ("--modalities", "rgb", "logmel", *FRAME_FLAGS)
 FLOW_FLAGS = ("--modalities", "rgb", "flow", "logmel", *FRAME_FLAGS, "--flow.downscale=2")
 
 COPIES, MIN_CLIPS, LATENCY_S, PREPROCESS_ROUNDS = 5, 6, 0.05, 3
+
+KINETICS_CLIPS, FEW_SHARDS = 240_000, 20
+
+MAX_COST_OF_SHARDS = 1.08
+"""Budget for the time of a window with the shards of Kinetics, over that with `FEW_SHARDS`."""
 
 Timer = Callable[[int], float]
 """Does some work with a seed, and returns the CPU seconds for a window or a clip."""
@@ -107,6 +118,15 @@ def stored_packets(data: Path, count: int) -> list[list[bytes]]:
     """Return the packets of the first clips of a dataset, in the order of their videos."""
     files = (pa.ipc.open_file(str(path)).read_all() for path in data.glob("*/*/rgb.arrow"))
     return pa.concat_tables(files).sort_by("clip_id")["frames"][:count].to_pylist()
+
+
+def repeat_clips(template: Path, out: Path, *, shards: int | None) -> str:
+    """Write the planned shards of Kinetics, or so many of their size."""
+    planned = planned_shards({"train": KINETICS_CLIPS})["train"]
+    clips = KINETICS_CLIPS if shards is None else shards * (KINETICS_CLIPS // planned)
+    task, labels = Task(name="label", kind="single", classes=("a", "b")), pa.array(np.arange(clips) % 2, pa.int32())
+    repeat_dataset(template, out, clips={"train": clips}, shards={"train": shards or planned}, task=task, labels=labels)
+    return str(out)
 
 
 def start_reader(stack: ExitStack, root: str, data: str, *, processes: int, cache: Path) -> Timer:
@@ -183,6 +203,7 @@ def compare_guide_path(videos: Sequence[Path], work: Path, *, rounds: int) -> tu
     ]
     results = [measure("preprocess a clip", jobs, range(min(rounds, PREPROCESS_ROUNDS)))]
     old_clips, new_clips = (stored_packets(data, len(videos)) for data in (old, new))
+    few, many = (repeat_clips(new, work / f"shards-{shards}", shards=shards) for shards in (FEW_SHARDS, None))
     with object_store(work) as store, ExitStack() as stack:
         os.environ.update(store.environment)
         store.take_counts(latency_s=LATENCY_S)
@@ -196,6 +217,10 @@ def compare_guide_path(videos: Sequence[Path], work: Path, *, rounds: int) -> tu
                 Row(name="gblend, with flow", timer=local(ROOT, str(with_flow))),
                 Row(name=f"decoding alone, packets of {RELEASE}", timer=partial(decode_alone, old_clips)),
                 Row(name="decoding alone, the new packets", timer=partial(decode_alone, new_clips)),
+            ],
+            "a window among many shards": [
+                Row(name=f"gblend, {FEW_SHARDS} shards", timer=local(ROOT, few)),
+                Row(name="gblend, the shards of Kinetics", timer=local(ROOT, many), min_speed=1 / MAX_COST_OF_SHARDS),
                 *peer_rows(videos, new_clips, work),
             ],
             "a window from S3": [
@@ -208,6 +233,6 @@ def compare_guide_path(videos: Sequence[Path], work: Path, *, rounds: int) -> tu
             row.timer(0)  # Imports, processes, connections and indexes last for a whole run.
         results += [measure(name, rows, range(1, 1 + rounds)) for name, rows in groups.items()]
     lines = [line for lines, _ in results for line in lines]
-    headers = ["work", "by", "CPU ms", f"speed over {RELEASE}", "at least"]
+    headers = ["work", "by", "CPU ms", "speed over the first row", "at least"]
     text = f"{table(headers, lines)}\n\n{compare_stored_flow(manifests[min(manifests)])}"
     return text, all(holds for _, holds in results)

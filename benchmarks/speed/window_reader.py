@@ -2,7 +2,7 @@
 
     python benchmarks/speed/window_reader.py DATA LOADER_PROCESSES CACHE_DIRECTORY
 
-For every line of its standard input, it reads some batches and prints the CPU seconds for a window: its own and those
+For every line of its standard input, it reads some shuffled batches and prints the CPU seconds for a window: its own and those
 of its loader processes. It imports only names that release 0.6.0 has, too.
 """
 
@@ -12,6 +12,7 @@ import time
 from dataclasses import replace
 
 import cv2
+import numpy as np
 import torch
 
 from benchmarks.shared.processes import descendants
@@ -42,9 +43,10 @@ def main() -> None:
         processes=int(processes), cache=ShardCache(cache, limit_bytes=CACHE_BYTES), memory_bytes=0
     )
     train = load_run_data(data, replace(recipe, blend=replace(recipe.blend, holdout_share=0.0)), settings).train
-    batches = [[(step * BATCH + at) % len(train) for at in range(BATCH)] for step in range(BATCHES)]
     pinned: dict[str, torch.Tensor] = {}
     for line in sys.stdin:
+        order = np.random.default_rng(int(line)).permutation(len(train))
+        batches = np.resize(order, (BATCHES, BATCH)).tolist()
         started_s = cpu_s()
         for batch in training_loader(train, batches, (int(line),), 0):
             for name, values in batch.arrays.items():
