@@ -2,8 +2,8 @@
 
     python benchmarks/speed/window_reader.py DATA LOADER_PROCESSES CACHE_DIRECTORY
 
-For every line of its standard input, it reads some shuffled batches and prints the CPU seconds for a window: its own and those
-of its loader processes. It imports only names that release 0.6.0 has, too.
+For every line of its standard input, it reads some shuffled batches and prints the CPU seconds for a window: its own
+and those of its loader processes. It imports only names that release 0.6.0 has, too.
 """
 
 import os

@@ -88,9 +88,10 @@ def with_annotations(data: str, info: DatasetInfo, file: str) -> DatasetInfo:
         )
     table = _read_table(data, file)
     counts: dict[str, dict[str, int]] = {}
-    for (split, status), count in Counter(zip(*table.select(["split", "ledger.status"]), strict=True)).items():
-        counts.setdefault(split.as_py(), {})[status.as_py()] = count
-    used = set(table["ledger.shard"].drop_null().to_pylist())
+    groups = table.group_by(["split", "ledger.status"], use_threads=False)
+    for row in groups.aggregate([([], "count_all")]).to_pylist():
+        counts.setdefault(row["split"], {})[row["ledger.status"]] = row["count_all"]
+    used = set(table["ledger.shard"].drop_null().unique().to_pylist())
     shards = tuple(shard for shard in info.shards if shard.name in used)
     if len(shards) < len(used) or not _has_stored_clips(data, file, info.annotations, info.index):
         raise InputError(
@@ -172,10 +173,9 @@ def rows_by_shard(annotations: pa.Table) -> dict[str, pa.Table]:
     rows = annotations.filter(chosen).sort_by([("ledger.shard", "ascending"), ("ledger.row", "ascending")])
     if not len(rows):
         return {}
-    shards = rows["ledger.shard"].to_numpy()
-    bounds = np.flatnonzero(np.append(True, shards[1:] != shards[:-1]))
-    ends = [*bounds[1:], len(shards)]
-    return {shards[first]: rows.slice(first, end - first) for first, end in zip(bounds, ends, strict=True)}
+    counts = TextColumn(rows["ledger.shard"].combine_chunks()).counts()
+    ends = np.cumsum([*counts.values()]).tolist()
+    return {shard: rows.slice(end - count, count) for (shard, count), end in zip(counts.items(), ends, strict=True)}
 
 
 DRAWN_FOLDS = re.compile(r"(-?[0-9]+)-fold")

@@ -180,6 +180,8 @@ def summarize_texts(data: str, info: DatasetInfo) -> tuple[TextSummary, ...]:
     own, heard = read_own_columns(data, info), read_transcripts(data, info)
     encoded = {source.column for source in read_embedding_sources(data, info).values()}
     names = [name for name in own.column_names if name in encoded or _has_sentences(own[name])]
+    if not (names or heard):
+        return ()
     clips = {split: open_split(data, info, split, (), missing="keep", unlabelled="keep").clips for split in info.splits}
     summaries = []
     for name in [*names, *heard]:

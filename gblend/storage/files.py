@@ -28,6 +28,7 @@ from fsspec.implementations.local import LocalFileSystem
 
 from gblend.errors import InputError, StoreError
 from gblend.process.system import sync
+from gblend.process.threads import map_in_threads
 from gblend.storage.clients import REQUESTS_IN_FLIGHT as REQUESTS_IN_FLIGHT, Client, open_fs
 from gblend.storage.scratch import process_scratch
 from gblend.storage.store_errors import AZURE, DeniedError, error_text, is_object_store, retry
@@ -186,7 +187,7 @@ class Store:
     def find_files(self) -> list[str]:
         """Return the names of all files below the directory."""
         if self.is_web:
-            return self._find_on_web("")
+            return self._find_on_web()
         return [name for name, _ in self._named(self.request("", lambda fs, root: fs.find(root)))]
 
     def find_details(self) -> dict[str, dict[str, Any]]:
@@ -201,8 +202,17 @@ class Store:
             if not path.endswith("/"):
                 yield path.lstrip("/").removeprefix(self.root.strip("/")).lstrip("/"), path
 
-    def _find_on_web(self, folder: str) -> list[str]:
+    def _find_on_web(self) -> list[str]:
         """List page by page, because fsspec leaves out a directory whose connection fails."""
+        found, folders = set[str](), [""]
+        while folders:
+            pages = map_in_threads(self._links_below, folders, title="listing", unit="folders")
+            names = {name for page in pages for name in page} - found
+            found |= names
+            folders = sorted(name for name in names if name.endswith("/"))
+        return sorted(name for name in found if not name.endswith("/"))
+
+    def _links_below(self, folder: str) -> list[str]:
         try:
             entries = self.request(folder, lambda fs, path: fs.ls(path, detail=True))
         except FileNotFoundError:
@@ -210,8 +220,7 @@ class Store:
         # The pages of a web server also link to themselves in other orders.
         links = {entry["name"] for entry in entries if "?" not in entry["name"]}
         names = {unquote(link.removeprefix(self.root)).lstrip("/") for link in links}
-        below = [name for name in names if name.startswith(folder) and name.strip("/") != folder.strip("/")]
-        return sorted({file for name in below for file in (self._find_on_web(name) if name.endswith("/") else [name])})
+        return [name for name in names if name.startswith(folder) and name.strip("/") != folder.strip("/")]
 
     def directories(self, name: str = "") -> list[str]:
         """Return the sorted names of the directories in a directory."""

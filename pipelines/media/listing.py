@@ -22,6 +22,8 @@ from gblend.pipelines.media.copies import MAX_ENTRIES
 from gblend.pipelines.media.local_tree import PassedOver, walk
 from gblend.pipelines.media.remote_files import checksums_in
 from gblend.pipelines.media.root import MediaEntry, MediaRoot
+from gblend.process.progress import counted_lines
+from gblend.process.threads import THREADS, map_in_threads
 from gblend.schemas.tables import pc
 from gblend.storage.files import Store
 
@@ -76,7 +78,9 @@ def list_root(
     if not (store.request("", lambda fs, path: fs.isdir(path)) or store.is_directory()):
         raise root.not_found_error()
     details = store.find_details() if enters is None and root.lists_checksums else None
+    add = counted_lines("listing", "files", total=None)
     for paths in _walk_root(root, passed, enters) if details is None else [list(details)]:
+        add(len(paths))
         if frames is not None:
             paths = frames.replace_frames(paths)
         not_utf8 += [path for path in paths if not is_utf8(path)]
@@ -102,15 +106,18 @@ def _walk_root(root: MediaRoot, passed: PassedOver, enters: Callable[[str], bool
         return walk(store.root, passed, follow_links=root.follow_links, enters=enters)
     if enters is None or store.is_web:
         return [store.find_files()]
-    return _walk_store(store, "", enters)
+    return _walk_store(store, [""], enters)
 
 
-def _walk_store(store: Store, folder: str, enters: Callable[[str], bool]) -> Iterator[list[str]]:
-    entries = {f"{folder}/{name}".lstrip("/"): kind for name, kind in store.entries(folder).items()}
-    yield [path for path, kind in entries.items() if kind != "directory"]
-    for path, kind in entries.items():
-        if kind == "directory" and enters(path):
-            yield from _walk_store(store, path, enters)
+def _walk_store(store: Store, folders: list[str], enters: Callable[[str], bool]) -> Iterator[list[str]]:
+    """Yield the files of some folders, each followed by those below it. Each video may be a folder of frames."""
+    for start in range(0, len(folders), THREADS):
+        listed = folders[start : start + THREADS]
+        for folder, names in zip(listed, map_in_threads(store.entries, listed, title="listing"), strict=True):
+            entries = {f"{folder}/{name}".lstrip("/"): kind for name, kind in names.items()}
+            yield [path for path, kind in entries.items() if kind != "directory"]
+            below = [path for path, kind in entries.items() if kind == "directory" and enters(path)]
+            yield from _walk_store(store, below, enters)
 
 
 def _clip_names(path: str) -> pa.Array:

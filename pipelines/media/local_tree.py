@@ -8,7 +8,6 @@ from collections.abc import Callable, Iterator
 from concurrent.futures import Future, ThreadPoolExecutor
 from dataclasses import dataclass, field
 
-from gblend.process.progress import counted_lines
 from gblend.process.threads import THREADS, map_in_threads
 
 Way = tuple[str, ...]
@@ -48,7 +47,6 @@ def walk(
     """
     real_root = os.path.realpath(root)
     pending: list[tuple[str, Way]] = [("", ())]
-    add = counted_lines("listing", "files", total=None)
     for directory, way, scan in _scans(root, pending):
         try:
             entries, links = scan.result()
@@ -73,7 +71,6 @@ def walk(
                 if not any(_is_below(folder, link.target) for folder in here):
                     folders.append((path, here))
         pending += [folder for folder in folders if enters is None or enters(folder[0])]
-        add(len(entries))
         yield files
 
 
