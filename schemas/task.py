@@ -10,8 +10,8 @@ from collections.abc import Mapping
 from dataclasses import dataclass
 from typing import Any, Literal
 
-import numpy as np
 import pyarrow as pa
+from pyarrow.compute import call_function
 
 from gblend.errors import InputError
 
@@ -76,8 +76,14 @@ def class_names(labels: pa.Array, task: Task) -> pa.Array:
     classes = pa.array(task.classes)
     if task.kind == "single":
         return classes.take(labels)
-    offsets = pa.array(np.append(0, np.cumsum(labels.value_lengths().fill_null(0).to_numpy())), pa.int32())
-    return pa.ListArray.from_arrays(offsets, classes.take(labels.flatten()), mask=labels.is_null())
+    return with_items(labels, classes.take(labels.flatten()))
+
+
+def with_items(lists: pa.Array, items: pa.Array) -> pa.Array:
+    """Return lists of the same lengths, with other items in place of those of ``lists.flatten()``."""
+    ends = call_function("cumulative_sum", [lists.value_lengths().fill_null(0).cast(pa.int32())])
+    offsets = pa.concat_arrays([pa.array([0], pa.int32()), ends])
+    return pa.ListArray.from_arrays(offsets, items, mask=lists.is_null())
 
 
 def encode_tasks(tasks: tuple[Task, ...]) -> dict[bytes, bytes]:

@@ -9,6 +9,7 @@ from collections.abc import Sequence
 import pyarrow as pa
 
 from gblend.schemas.tables import pc
+from gblend.schemas.task import with_items
 
 ESCAPED = r'[^ -~]|["\\]'
 """Matches the characters that `json.dumps` escapes."""
@@ -36,13 +37,6 @@ def json_rows(columns: Sequence[pa.Array]) -> pa.Array:
     ['["a", 1]', '["b", null]']
     """
     return _between("[", pc.binary_join_element_wise(*map(json_texts, columns), ", "), "]")
-
-
-def with_items(lists: pa.Array, items: pa.Array) -> pa.Array:
-    """Return lists of the same lengths, with other items in place of those of ``lists.flatten()``."""
-    ends = pc.cumulative_sum(lists.value_lengths().fill_null(0))
-    offsets = pa.concat_arrays([pa.array([0], ends.type), ends])
-    return pa.ListArray.from_arrays(offsets, items, mask=lists.is_null())
 
 
 def _quoted(strings: pa.Array) -> pa.Array:

@@ -16,7 +16,7 @@ import pyarrow as pa
 import pyarrow.parquet as pq
 from jaxtyping import Int64
 
-from gblend.data.json_texts import json_rows, with_items
+from gblend.data.json_texts import json_rows
 from gblend.data.run_data import RunData, join_clips
 from gblend.data.sorting import sorted_unique
 from gblend.data.stored_clip_dataset import StoredClipDataset
@@ -30,7 +30,7 @@ from gblend.runs.identity.seen_keys import ABSENT, Keys, Mask, are_categories, h
 from gblend.runs.identity.youtube_origins import file_name, named_origin, stored_origins
 from gblend.schemas import Task
 from gblend.schemas.tables import pc
-from gblend.schemas.task import class_names
+from gblend.schemas.task import class_names, with_items
 from gblend.storage.documents import DAMAGED
 from gblend.storage.files import Store, read_bytes, write_bytes
 
