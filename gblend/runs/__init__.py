@@ -44,6 +44,7 @@ After training:
     run_output.py          builds the result, and writes the run
     finished_runs.py       reads the records of a run back, and trained_network.py its model
     evaluation.py          scores that model with several views, for evaluation_files.py
+      evaluation_notes.py  the notes on it and on its clips, which only the driver makes
     fold_clips.py          chooses the clips of a run's fold, also in other data
     hidden_modalities.py   says what predicts without a modality
     last_checkpoint.py     makes an unfinished run usable

@@ -10,55 +10,59 @@ from collections.abc import Callable, Collection, Mapping, Sequence
 from dataclasses import dataclass, replace
 from typing import Literal
 
-import numpy as np
-
 from gblend.data.annotations import with_annotations
 from gblend.data.choose_window import Views
 from gblend.data.clip_contents import MutedClips, muted_ids, read_contents
 from gblend.data.clip_memory import ClipMemory
 from gblend.data.inputs import require_size
-from gblend.data.run_dataset_info import MUCH_LONGER, require_compatible
+from gblend.data.run_dataset_info import require_compatible
 from gblend.data.shard_reader import ClipReader
 from gblend.data.shared_loader import LoaderSettings, feed_from_loader
 from gblend.data.split import (
     MODALITY_TEXTS,
     choose_clips,
-    count_classes,
     left_out_notes,
     open_split,
-    unknown_class_notes,
-    untrained_note,
 )
 from gblend.data.stored_clip_dataset import StoredClipDataset
-from gblend.data.unread_audio import StartOfAudio, unread_audio_notes
-from gblend.data.wrong_color_notes import wrong_color_notes
 from gblend.errors import InputError
 from gblend.networks import distributed
 from gblend.process.durations import PROGRESS_INTERVAL_S, Report, Timer
 from gblend.runs.evaluation_files import SplitScores, clip_scores_path, read_evaluation
+from gblend.runs.evaluation_notes import notes_on_split
 from gblend.runs.exposure import count_trained, refitted_splits
 from gblend.runs.finished_runs import FinishedRun, main_prediction, read_run
 from gblend.runs.fold_clips import FoldClips, clips_of_fold
-from gblend.runs.hidden_modalities import for_predictors, stand_in_notes
+from gblend.runs.hidden_modalities import for_predictors
 from gblend.runs.identity.dataset_location import is_dataset_of
 from gblend.runs.identity.leaks import evaluation_leaks
 from gblend.runs.identity.seen_clips import Mask
-from gblend.runs.model_notes import notes_on_predictions
 from gblend.runs.run_scores import scores_of_first_worker
 from gblend.runs.trained_network import TrainedNetwork, load_trained
-from gblend.schemas import DatasetInfo
-from gblend.schemas.heads import FUSED, branch_of, head_name, task_key_of, tasks_by_key
+from gblend.schemas.heads import FUSED, branch_of, head_name, task_key_of
 from gblend.schemas.run import HeadScore, RunResult
 from gblend.scoring.clip_scores import ClipScores, read_clip_scores, write_clip_scores
 from gblend.scoring.combine_heads import COMBINED, MaskedLogProbs
-from gblend.scoring.compared_by import chosen_metric, predicting_by
+from gblend.scoring.compared_by import predicting_by
 from gblend.scoring.head_outputs import HeadOutputs, average_views, join_outputs, split_refit
 from gblend.scoring.predictors import choice_of, score_heads, score_predictors
-from gblend.scoring.unscored_classes import shown_mean, unscored_class_notes
 from gblend.storage.dataset_files import read_dataset_info
 from gblend.storage.shard_files import ShardFiles
 from gblend.training.mixed_precision import Precision
 from gblend.training.outputs import keep_on_first_worker, measure_outputs, pieces_of
+
+
+@dataclass(frozen=True, kw_only=True, slots=True, eq=False)
+class Findings:
+    """What the driver has found out about the clips of a split.
+
+    Workers get it, because that reads the digests of the dataset, and may need the run's own dataset and every shard.
+    """
+
+    fold_clips: FoldClips
+    notes: tuple[str, ...]
+    is_trained: Mask | None
+    """Which clips the run or a source has trained on; None if that is unknown."""
 
 
 @dataclass(frozen=True, kw_only=True, slots=True)
@@ -75,10 +79,12 @@ class SplitData:
     left_out_ids: tuple[str, ...]
     """Ids of the split's clips that are left out of ``clips``."""
     annotations_file: str
-    notes: tuple[str, ...]
-    fold_clips: FoldClips
-    is_trained: Mask | None
-    """Which of ``clips`` the run or a source has trained on; None if that is unknown."""
+    findings: Findings
+
+    @property
+    def notes(self) -> tuple[str, ...]:
+        """What readers of the scores must know."""
+        return self.findings.notes
 
 
 def open_evaluation(
@@ -92,8 +98,7 @@ def open_evaluation(
     *,
     annotations_file: str = "",
     without: Collection[str] = (),
-    counts_unread_audio: bool = True,
-    fold_clips: FoldClips | None = None,
+    findings: Findings | None = None,
     predict_by: str | None = None,
 ) -> tuple[TrainedNetwork, SplitData]:
     """Load a finished run and open a split for it. Its labels are matched with the run's classes by name.
@@ -102,8 +107,8 @@ def open_evaluation(
     lack a modality. ``zero`` keeps them, and each head is scored on the clips that it can predict. ``auto`` selects
     clips as for the run's own scores, or all clips if none has every modality. ``annotations_file`` names former
     labels and splits of the dataset, in place of its present ones. The modalities in ``without`` will be hidden from
-    the model. ``counts_unread_audio`` may read every shard of the split. Workers get the ``fold_clips`` of the driver,
-    because they may not see the run's own dataset. ``predict_by`` replaces the run's main predictor.
+    the model. ``findings`` are those of an earlier call for the same clips. ``predict_by`` replaces the run's main
+    predictor.
     """
     info = read_dataset_info(data)
     if annotations_file:
@@ -115,8 +120,8 @@ def open_evaluation(
     require_compatible(info, inputs, data=data)
     require_size(info.features, config.input, inputs.modalities)
     finished = read_run(trained.directory)
-    is_own = is_dataset_of(trained.directory, finished.config, data)
-    chosen = fold_clips or clips_of_fold(finished, data, info, split=split, is_own=is_own)
+    is_own = findings is None and is_dataset_of(trained.directory, finished.config, data)
+    chosen = findings.fold_clips if findings else clips_of_fold(finished, data, info, split=split, is_own=is_own)
     files = ShardFiles.by_checked_ranges(data)
     stored = open_split(
         files,
@@ -147,32 +152,9 @@ def open_evaluation(
         notes = (
             f"Every clip of {split} lacks {' or '.join(lacking)}; each head is scored on those that it can predict.",
         )
-    if trained.result.unfinished:
-        notes += (trained.result.unfinished,)
-    if muted:
-        notes += (f"{len(muted)} {split} clips are muted videos, which count as videos without audio.",)
-    if unlabelled := int((~opened.clips.labelled()).sum()):
-        notes += (f"{unlabelled} of {len(opened.clips)} {split} clips have no label: they are predicted, not scored.",)
-    notes += (*trained.precision_notes, *_embedding_notes(trained, info, views))
-    notes += tuple(filter(None, [*chosen.notes(scored=len(opened.clips) - unlabelled), chosen.doubt]))
-    if trained.result.kept_epoch == 0:
-        notes += ("The run returned to epoch 0, the fitted heads (--keep-epoch-0 of train).",)
-    notes += tuple(stand_in_notes(trained, opened.clips.present, without))
-    notes += tuple(notes_on_predictions(finished, trained.result))
-    for key, task in inputs.by_key.items():
-        has_clip = np.array(count_classes(opened.clips.labels[key], len(task.classes))) > 0
-        metric = "mAP" if task.kind == "multi" else shown_mean(chosen_metric(finished.config))
-        notes += tuple(unscored_class_notes(task, has_clip, metric=metric, split=split))
-    notes += tuple(wrong_color_notes(data, info, inputs.modalities))
+    unlabelled = int((~opened.clips.labelled()).sum())
     cache = None if loader is None else loader.cache
     files = ShardFiles.for_reading(data, info, inputs.modalities, cache, opened.clips.shards.counts())
-    start = StartOfAudio.of({*trained.model.modalities} - {*without}, config.input, info.features)
-    if start and counts_unread_audio:
-        notes += tuple(unread_audio_notes(start, [opened.clips], files=files, info=info))
-    notes += unknown_class_notes(tasks_by_key(info.tasks), inputs.by_key)
-    for key, count in trained.result.untrained_classes.items():
-        names = trained.result.untrained_class_names.get(key, [f"{count} of them, which the run's report names"])
-        notes += (untrained_note(inputs.by_key[key], names),)
     clips = StoredClipDataset(
         opened.clips,
         ClipReader(files, info, inputs.modalities),
@@ -184,17 +166,20 @@ def open_evaluation(
         views=views,
     ).with_windows_of(inputs.features)
     clips.require_intact_tensors()
-    notes += info.split_warnings
-    leaks = evaluation_leaks(
-        trained.directory,
-        clips,
-        data=data,
-        split=split,
-        has_same_splits=is_own and trained.annotations_file in ("", info.annotations),
-        is_other_dataset=not is_own,
-        is_refitted=split in refitted_splits(finished),
-    )
-    notes += tuple(leaks.notes)
+    if findings is None:
+        leaks = evaluation_leaks(
+            trained.directory,
+            clips,
+            data=data,
+            split=split,
+            has_same_splits=is_own and trained.annotations_file in ("", info.annotations),
+            is_other_dataset=not is_own,
+            is_refitted=split in refitted_splits(finished),
+        )
+        others = notes_on_split(trained, finished, clips, chosen, split=split, muted=len(muted), without=without)
+        findings = Findings(
+            fold_clips=chosen, notes=(*notes, *others, *leaks.notes), is_trained=leaks.is_trained[split]
+        )
     if loader is not None:
         feed_from_loader({split: clips}, loader)
     return trained, SplitData(
@@ -205,25 +190,8 @@ def open_evaluation(
         unlabelled=unlabelled,
         left_out_ids=tuple(each for clips in opened.left_out if clips.reason != "unscored" for each in clips.clip_ids),
         annotations_file=info.annotations,
-        notes=notes,
-        fold_clips=chosen,
-        is_trained=leaks.is_trained[split],
+        findings=findings,
     )
-
-
-def _embedding_notes(trained: TrainedNetwork, info: DatasetInfo, views: Views) -> tuple[str, ...]:
-    """Return notes on where stored embeddings score differently from `gblend predict`, which recomputes them."""
-    notes = []
-    for name in (name for name in trained.model.modalities if name in trained.inputs.encoders):
-        shape, stored = trained.inputs.columns[name].shape, info.columns[name].shape
-        if views.crops == "three" and trained.inputs.encoders[name].reads == "rgb":
-            notes.append(f"The stored {name} has one crop, so --crops three does not change it; `gblend predict` does.")
-        if len(shape) > 1 and stored[0] > MUCH_LONGER * shape[0]:
-            notes.append(
-                f"Clips have up to {stored[0]} steps of {name}, which are shortened to the {shape[0]} of the training; "
-                "`gblend predict` cuts such clips into windows."
-            )
-    return tuple(notes)
 
 
 def evaluate(
@@ -267,11 +235,11 @@ def evaluate(
     ways = scores_of_first_worker(score_ways, trained.model)
     exposure = {}
     if distributed.rank() == 0:
-        exposure = count_trained([*heads, *ways], outputs, data.is_trained, trained.choices)
+        exposure = count_trained([*heads, *ways], outputs, data.findings.is_trained, trained.choices)
         if without:
             combined = [name for name in ways if branch_of(name) in COMBINED]
             asked = for_predictors(trained, outputs, without)
-            exposure |= count_trained(combined, asked, data.is_trained, trained.choices)
+            exposure |= count_trained(combined, asked, data.findings.is_trained, trained.choices)
     device = next(trained.model.parameters()).device
     return SplitScores(
         run=trained.directory,

@@ -13,9 +13,8 @@ from gblend.process.global_state import compute_threads
 from gblend.process.logs import log_engine
 from gblend.process.machine_limits import is_on_cluster
 from gblend.process.progress import progress
-from gblend.runs.evaluation import SplitData, evaluate, open_evaluation
+from gblend.runs.evaluation import Findings, SplitData, evaluate, open_evaluation
 from gblend.runs.evaluation_files import SplitScores
-from gblend.runs.fold_clips import FoldClips
 from gblend.runs.hidden_modalities import require_remaining
 from gblend.runs.trained_network import TrainedNetwork, load_trained
 from gblend.storage.dataset_files import read_dataset_info
@@ -46,8 +45,8 @@ class EvaluationTask:
     """File for the scores of every clip; empty if they are not saved."""
     annotations_file: str = ""
     """The dataset's table of labels and splits; empty for its present one."""
-    fold_clips: FoldClips | None = None
-    """The clips of the run's fold in ``data``, once the driver has found them."""
+    findings: Findings | None = None
+    """Those of the driver, once it has opened the split."""
     predict_by: str | None = None
     """The main predictor; None for that of the run."""
 
@@ -65,13 +64,11 @@ class EvaluationTask:
 
     def work(self, process: WorkerProcess) -> SplitScores:
         """Score the run, on all processes of a worker together."""
-        trained, data = self.open(process.loader_settings, counts_unread_audio=False)  # The driver has the notes.
+        trained, data = self.open(process.loader_settings)
         trained.to(process.device)
         return evaluate(trained, data, without=self.without, clips_out=self.clips_out, report=process.report)
 
-    def open(
-        self, loader: LoaderSettings | None, *, counts_unread_audio: bool = True
-    ) -> tuple[TrainedNetwork, SplitData]:
+    def open(self, loader: LoaderSettings | None) -> tuple[TrainedNetwork, SplitData]:
         """Load the run and open the split (`gblend.runs.evaluation.open_evaluation`)."""
         return open_evaluation(
             self.run,
@@ -83,8 +80,7 @@ class EvaluationTask:
             self.precision,
             annotations_file=self.annotations_file,
             without=self.without,
-            counts_unread_audio=counts_unread_audio,
-            fold_clips=self.fold_clips,
+            findings=self.findings,
             predict_by=self.predict_by,
         )
 
@@ -124,9 +120,9 @@ class Evaluator:
             try:
                 if process is None:
                     worker = self._worker_with(replace(compute, parallel_runs=1), storage=storage)
-                    return replace(
-                        worker.run(replace(task, fold_clips=opened.fold_clips), bar.report), notes=opened.notes
-                    )
+                    # The findings are about these clips, also if the labels are corrected meanwhile.
+                    pinned = replace(task, findings=opened.findings, annotations_file=opened.annotations_file)
+                    return worker.run(pinned, bar.report)
                 threads = max(1, int(compute.cpus_per_worker))
                 with compute_threads(torch_threads=threads, opencv_threads=threads):
                     trained.to(process.device)
