@@ -1,7 +1,9 @@
 """`gblend evaluate`: what it writes, prints and refuses; two workers say what one process says."""
 
 import json
+import shutil
 from contextlib import closing
+from dataclasses import replace
 from pathlib import Path
 
 import pytest
@@ -13,6 +15,7 @@ from gblend.jobs.cli import main
 from gblend.runs.evaluation import evaluate, open_evaluation
 from gblend.storage.documents import to_json
 from gblend.workers.evaluate_run import EvaluationTask, Evaluator
+from gblend.workers.worker import WorkerProcess
 from tests.support.noisy_dataset import train_on, write_noisy
 
 
@@ -41,6 +44,16 @@ def test_two_workers_write_and_print_what_one_process_finds(ray_session, equal, 
     assert table >= {"rgb", "flow", "logmel", "fused", "best-head", "mean", "stack", "refit"}
     written = sorted(path.name for path in (Path(equal) / "evaluation").iterdir())
     assert written == ["test-3xcentre.clips.parquet", "test-3xcentre.json"]
+
+
+def test_a_worker_takes_the_notes_and_the_trained_clips_from_the_driver(equal, data, tmp_path):
+    run = shutil.copytree(equal, tmp_path / "run")
+    task = EvaluationTask(run=str(run), data=data, split="train", views=Views(windows_in_time=1))
+    trained, opened = task.open(None)
+    (run / "seen_clips.parquet").write_text("whoever looks for the trained clips again fails here")
+    found = replace(task, findings=opened.findings).work(WorkerProcess.alone(ComputeConfig(), sharers=1))
+    assert any("trained on these clips" in note for note in found.notes)
+    assert found.exposure["fused"] == len(opened.clips.index) - trained.result.heldout_clips
 
 
 @pytest.mark.slow
