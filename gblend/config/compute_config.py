@@ -71,7 +71,8 @@ class ComputeConfig:
     """``inductor`` compiles the encoders with `torch.compile` before training, which takes minutes.
     The dry run of a long job on GPUs measures what that saves, unless this flag is given."""
     memory_format: Literal["channels-last", "contiguous"] = "channels-last"
-    """Memory layout of the built-in encoders. Results differ only by rounding."""
+    """Memory layout of the built-in encoders. Results differ only by rounding. On a GPU, the stages of a
+    channel-separated network are always contiguous."""
     cudnn: Literal["heuristics", "benchmark"] = "heuristics"
     """How convolutions on a GPU get their algorithms.
     ``benchmark`` times several algorithms whenever a batch has a new size, and keeps the fastest. Results then differ

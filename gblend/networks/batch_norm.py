@@ -14,9 +14,9 @@ from torch.autograd import Function
 from torch.nn.modules.batchnorm import _BatchNorm
 
 from gblend.errors import InputError
-from gblend.networks import distributed
+from gblend.networks import cuda_layers, distributed
 
-REPLACEABLE = (nn.BatchNorm1d, nn.BatchNorm2d, nn.BatchNorm3d, nn.SyncBatchNorm)
+REPLACEABLE = (nn.BatchNorm1d, nn.BatchNorm2d, nn.BatchNorm3d, nn.SyncBatchNorm, cuda_layers.BatchNorm3d)
 """Classes that `sync_batch_norm` replaces. It refuses classes derived from them, which may behave differently."""
 
 

@@ -89,6 +89,7 @@ class Trunk(nn.Module):
         self._channels, self._strides, self._pooled_cells = channels, strides, pooled_cells
         self.output_dim = channels[-1] * (1 if pool is None else pooled_cells)
         self.strides = tuple(math.prod(axis) for axis in zip(*strides, strict=True)) if pool is None else ()
+        self._is_channel_separated = any(isinstance(part, nn.Conv3d) and part.groups > 1 for part in self.modules())
         # The result is the same, and narrow 3D convolutions on a CPU are 1.5 to 2 times faster.
         self.use_memory_format("channels-last")
 
@@ -107,7 +108,12 @@ class Trunk(nn.Module):
 
     def forward(self, x: Tensor) -> Tensor:
         """Map (batch, channels, time, height, width) or (batch, channels, time, mel) to features."""
-        x = self.stages(self.stem(self.in_memory_format(x)))
+        x = self.stem(self.in_memory_format(x))
+        if x.is_cuda and self._is_channel_separated:
+            # In channels-last, depthwise convolutions go to cuDNN, which computes the gradients of their weights one
+            # channel at a time. A step of CSN-152 then takes six times as long on an H200.
+            x = x.contiguous()
+        x = self.stages(x)
         return x if self.pool is None else self.pool(x).flatten(1)
 
     def start(self, stages: int) -> "Trunk":

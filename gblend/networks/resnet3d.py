@@ -25,6 +25,8 @@ import torch
 from torch import Tensor, nn
 
 from gblend.config import ModelConfig
+from gblend.networks import cuda_layers
+from gblend.networks.cuda_layers import BatchNorm3d
 from gblend.networks.resnet import EXPANSION, ResidualBlock, Trunk, initialise, stage_blocks
 
 Size = tuple[int, int, int]
@@ -54,6 +56,8 @@ class FirstConv(nn.Conv3d):
         if self.renormalization is not None:
             factor, offset = self.renormalization.view(2, -1, 1, 1, 1)
             x = x * factor + offset
+        if cuda_layers.has_faster_form(x):
+            return cuda_layers.conv_on_blocks(x.to(torch.get_autocast_dtype("cuda")), self.weight)
         return super().forward(x)
 
 
@@ -89,7 +93,7 @@ def _trunk(config: ModelConfig, *, stem: nn.Module, stem_stride: Size, inputs: i
     )
     initialise(trunk)
     for module in trunk.modules():
-        if isinstance(module, nn.BatchNorm3d):
+        if isinstance(module, BatchNorm3d):
             module.eps = config.visual_eps
     return trunk
 
@@ -127,10 +131,10 @@ def _stem(config: ModelConfig, in_channels: int) -> tuple[nn.Sequential, Size]:
         # The authors' code always uses 45 channels at width 64, not the matched width of 83.
         middle = max(1, round(45 * width / 64))
         first = FirstConv(in_channels, middle, frames=1)
-        layers = [first, nn.BatchNorm3d(middle), nn.ReLU(inplace=True), _conv(middle, width, (3, 1, 1))]
+        layers = [first, BatchNorm3d(middle), nn.ReLU(inplace=True), _conv(middle, width, (3, 1, 1))]
     else:
         layers = [FirstConv(in_channels, width, frames=1 if config.visual_block == "r2d" else 3)]
-    layers += [nn.BatchNorm3d(width), nn.ReLU(inplace=True)]
+    layers += [BatchNorm3d(width), nn.ReLU(inplace=True)]
     if config.stem_pooling == "max":
         return nn.Sequential(*layers, nn.MaxPool3d((1, 3, 3), (1, 2, 2), (0, 1, 1))), (1, 4, 4)
     return nn.Sequential(*layers), (1, 2, 2)
@@ -165,7 +169,7 @@ def _conv(inputs: int, outputs: int, kernel: Size, stride: Size = (1, 1, 1), gro
 
 
 def _with_norm(conv: nn.Module, outputs: int) -> nn.Sequential:
-    return nn.Sequential(conv, nn.BatchNorm3d(outputs))
+    return nn.Sequential(conv, BatchNorm3d(outputs))
 
 
 def _spatial(kind: str, inputs: int, outputs: int, stride: Size, *, middle: int) -> nn.Module:
@@ -181,11 +185,11 @@ def _spatial(kind: str, inputs: int, outputs: int, stride: Size, *, middle: int)
         return _conv(inputs, outputs, (3, 3, 3), stride, groups=inputs)
     if kind == "ip_csn":
         depthwise = _conv(outputs, outputs, (3, 3, 3), stride, groups=outputs)
-        return nn.Sequential(_conv(inputs, outputs, (1, 1, 1)), nn.BatchNorm3d(outputs), depthwise)
+        return nn.Sequential(_conv(inputs, outputs, (1, 1, 1)), BatchNorm3d(outputs), depthwise)
     time, height, width = stride
     return nn.Sequential(
         _conv(inputs, middle, (1, 3, 3), (1, height, width)),
-        nn.BatchNorm3d(middle),
+        BatchNorm3d(middle),
         nn.ReLU(inplace=True),
         _conv(middle, outputs, (3, 1, 1), (time, 1, 1)),
     )

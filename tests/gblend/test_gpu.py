@@ -1,8 +1,10 @@
 """Tests that need a CUDA device. They are skipped without one."""
 
+import copy
 import json
 import subprocess
 import sys
+from dataclasses import replace
 from pathlib import Path
 
 import pytest
@@ -122,14 +124,49 @@ def test_a_stopped_run_resumes(on_the_gpu, cuda, tmp_path, moment):
 def test_maps_of_the_papers_encoders_stay_channels_last_in_bf16(cuda, make_trunk):
     channels, size = (3, (4, 64, 64)) if make_trunk is resnet3d else (1, (100, 80))
     trunk = make_trunk(paper_r3d50().model, in_channels=channels).to(cuda)
-    trunk.pool = None
-    x = torch.randn(4, channels, *size, device=cuda)
+    with torch.autocast("cuda", dtype=torch.bfloat16):
+        # The first convolution of frames rearranges its pixels.
+        x = trunk.stem[0](trunk.in_memory_format(torch.randn(4, channels, *size, device=cuda))).detach()
     with OtherFormats() as formats:
         with torch.autocast("cuda", dtype=torch.bfloat16):
-            features = trunk(x)
+            features = trunk.stages(trunk.stem[1:](x.requires_grad_()))
         features.backward(torch.randn_like(features))
     assert formats.maps > 500
     assert formats.found == []
+
+
+@pytest.mark.parametrize("block", ["r3d", "r2plus1d", "r2d", "ip_csn"])
+def test_the_faster_layers_are_as_exact_as_the_plain_ones_in_bf16(cuda, block):
+    config = replace(paper_r3d50().model, visual_block=block, visual_depth=None, visual_layers=(1, 1), visual_width=16)
+    torch.manual_seed(0)
+    first, x = resnet3d(config, in_channels=3), torch.randn(6, 3, 4, 33, 40)
+
+    def step(memory_format, device, dtype):
+        trunk = copy.deepcopy(first).to(device)
+        trunk.use_memory_format(memory_format)
+        with torch.autocast("cuda", dtype=dtype, enabled=dtype is not None):
+            features = trunk(x.to(device)).float()
+        features.square().sum().backward()
+        parts = [[features], [each.grad for each in trunk.parameters()], list(trunk.buffers())]
+        return [torch.cat([each.detach().flatten().cpu().float() for each in part]) for part in parts]
+
+    exact = step("contiguous", "cpu", None)
+    plain, fast = (step(name, cuda, torch.bfloat16) for name in ("contiguous", "channels-last"))
+    for wanted, of_plain, of_fast in zip(exact, plain, fast, strict=True):
+        rounding = torch.finfo(torch.bfloat16).eps * wanted.norm()
+        assert (of_fast - wanted).norm() <= 2 * max((of_plain - wanted).norm(), rounding)
+
+
+def test_depthwise_convolutions_get_contiguous_maps(cuda):
+    config = replace(paper_r3d50().model, visual_block="ip_csn", visual_depth=None, visual_layers=(2, 1))
+    trunk, formats = resnet3d(config, in_channels=3).to(cuda), []
+    for part in trunk.modules():
+        if isinstance(part, torch.nn.Conv3d) and part.groups > 1:
+            part.register_forward_hook(lambda _, inputs, y: formats.extend(x.is_contiguous() for x in (*inputs, y)))
+    with torch.autocast("cuda", dtype=torch.bfloat16):
+        trunk(torch.randn(2, 3, 4, 32, 32, device=cuda))
+    assert len(formats) >= 6
+    assert all(formats)
 
 
 def test_the_patch_embedding_of_videos_equals_the_convolution_in_bf16(cuda):
