@@ -10,4 +10,5 @@ begun_basis.py      the modalities, lengths and statistics that begun work keeps
 starting_weights.py checksums of initial weights
 seen_clips.py       the clips that a model has trained on; leaks.py has the notes on scores that include them
 seen_keys.py        the hashes by which it knows them
+trained_clips.py    which scored clips count as trained; repeated_values.py tells if equal tensors may be chance
 """

@@ -4,8 +4,9 @@ A source is the run of ``init``, or a run whose encoder has made embeddings. The
 `training_leaks` for the splits of a run, `evaluation_leaks` for a split of any dataset, and `file_leaks` for files.
 """
 
-from collections.abc import Mapping, Sequence
+from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass, replace
+from typing import Any
 
 import numpy as np
 
@@ -18,8 +19,9 @@ from gblend.data.stored_clip_dataset import StoredClipDataset
 from gblend.embedding.extractor import run_of
 from gblend.errors import InputError, shorten
 from gblend.pipelines.media.digests import Digest
-from gblend.runs.finished_runs import read_run
+from gblend.runs.finished_runs import FinishedRun, read_run
 from gblend.runs.identity.dataset_location import find_dataset, is_copy_of_dataset
+from gblend.runs.identity.repeated_values import Repeats
 from gblend.runs.identity.seen_clips import (
     Mask,
     Matches,
@@ -31,6 +33,7 @@ from gblend.runs.identity.seen_clips import (
     seen_files,
     seen_in_training,
 )
+from gblend.runs.identity.trained_clips import TrainedClips, by_any_run, trained_clips, trained_copies, unknown_clips
 from gblend.schemas.run import SEEN_FILE
 from gblend.storage.documents import read_object
 from gblend.storage.files import exists
@@ -39,6 +42,9 @@ FORMER_FILE = "training_files.json"
 """The digest of each training file by its path, in the model of `auto` up to 0.6.0."""
 
 CLIP_SETTINGS = (*names_with(TrainConfig, Role.HOLDOUT | Role.CHOICE_OF_CLIPS), "blend.train_on", "blend.refit_on")
+
+MAX_RECOUNTED_KEYS = 50_000
+"""The repeats of a run that has not stored them are counted in its dataset, unless that takes long."""
 
 
 @dataclass(frozen=True, kw_only=True, slots=True, eq=False)
@@ -61,28 +67,6 @@ class SplitLeaks:
     is_trained: dict[str, Mask | None]
     """By split. None if no clip is known to be trained, but some may be."""
     notes: list[str]
-
-
-@dataclass(frozen=True, kw_only=True, slots=True, eq=False)
-class _Trained:
-    """The clips of a split that one run has trained on. Those that it held out have trained no parameter."""
-
-    mask: Mask
-    may_be_more: bool
-
-    @classmethod
-    def of(cls, matches: Matches, was_held_out: Mask) -> "_Trained":
-        doubtful = matches.same_samples | matches.same_origin | matches.same_name | matches.incomparable
-        return cls(mask=matches.same & ~was_held_out, may_be_more=bool(np.any(doubtful & ~was_held_out)))
-
-    @classmethod
-    def unknown(cls, clips: ScoredClips) -> "_Trained":
-        return cls(mask=np.zeros(len(clips.uris), bool), may_be_more=True)
-
-
-def _by_any_run(runs: Sequence[_Trained], *, clips: int) -> Mask | None:
-    mask = np.any([np.zeros(clips, bool), *(run.mask for run in runs)], axis=0)
-    return None if not mask.any() and any(run.may_be_more for run in runs) else mask
 
 
 def seen_by(run: str, *, data: str = "") -> list[SeenClips]:
@@ -108,15 +92,30 @@ def _seen_in_dataset(run: str, data: str) -> tuple[SeenClips, str]:
     try:
         stored = read_run(run).config
         source = stored.get("init", "")
-        settings = flatten_settings(with_defaults(stored))
-        # No window is read, and the smallest one fits the frames of any dataset.
-        chosen = {"input.crop_px": 1, **{name: settings[name] for name in CLIP_SETTINGS}}
-        config = TrainConfig(name="").with_settings(chosen)
+        config = _choice_of_clips(stored)
         dataset = data if data and is_copy_of_dataset(run, stored, data) else find_dataset(run, stored)
         own = seen_in_training(load_run_data(dataset, config), config.blend.refit_splits)
     except (InputError, OSError):  # The notes say that its clips are unknown.
         own = SeenClips(is_known=False)
     return replace(own, run=run), source
+
+
+def _choice_of_clips(stored: Mapping[str, Any]) -> TrainConfig:
+    """Return a configuration that has the clips of a run with these stored settings."""
+    settings = flatten_settings(with_defaults(stored))
+    # No window is read, and the smallest one fits the frames of any dataset.
+    return TrainConfig(name="").with_settings({"input.crop_px": 1, **{name: settings[name] for name in CLIP_SETTINGS}})
+
+
+def _with_repeats(seen: SeenClips, scored: Iterable[ScoredClips], *, data: str = "") -> SeenClips:
+    """Add the repeats that releases up to 0.17.0 did not store, if values of the scored clips depend on them."""
+    if seen.repeats or len(seen.keys) > MAX_RECOUNTED_KEYS:
+        return seen
+    if not any(seen.shared_tensors(clips) and seen.has_values(clips).any() for clips in scored):
+        return seen
+    today = _seen_in_dataset(seen.run, data)[0]
+    is_same_data = 2 * np.isin(today.keys, seen.keys).sum() > len(seen.keys)
+    return replace(seen, repeats=today.repeats) if is_same_data else seen
 
 
 def seen_by_sources(loaded: RunData, *, init: str, data: str) -> list[SeenClips]:
@@ -142,18 +141,18 @@ def training_leaks(sources: Sequence[SeenClips], loaded: RunData, *, own: SeenCl
         if sources or (own is not None and name != HOLDOUT_SPLIT):
             scored[name] = identify_stored_clips(clips, [*sources, own or SeenClips()])
     notes = []
-    trained: dict[str, list[_Trained]] = {name: [] for name in stored}
+    trained: dict[str, list[TrainedClips]] = {name: [] for name in stored}
     for name, clips in scored.items():
         if own is not None and name != HOLDOUT_SPLIT:
             matches = own.match(clips)
             notes += _copy_notes(matches, clips, split=name)
-            trained[name].append(_copies(matches, own.was_held_out(clips) if matches.same.any() else matches.same))
+            trained[name].append(trained_copies(own, clips, matches))
     for source in sources:
-        of_source, by_split = _source_leaks(source, scored)
+        of_source, by_split = _source_leaks(source, scored, similar=own.repeats if own else {})
         notes += of_source
         for name, of_split in by_split.items():
             trained[name].append(of_split)
-    is_trained = {name: _by_any_run(runs, clips=len(stored[name].index)) for name, runs in trained.items()}
+    is_trained = {name: by_any_run(runs, clips=len(stored[name].index)) for name, runs in trained.items()}
     return SplitLeaks(is_trained=is_trained, notes=notes)
 
 
@@ -163,6 +162,12 @@ def search_leaks(data: str, config: TrainConfig, basis: DataBasis | None, *, ini
     assert loaded.inputs is not None, "the clips come from a dataset directory"
     loaded = replace(loaded, inputs=loaded.inputs.with_encoders(data))
     return training_leaks(seen_by_sources(loaded, init=init, data=data), loaded, own=seen_in_training(loaded, ()))
+
+
+def leaks_without_fold(run: FinishedRun, data: str) -> SplitLeaks:
+    """Find the clips of the dataset's own splits that the sources of a fold's run have trained on."""
+    loaded = load_run_data(data, _choice_of_clips({**run.config, "fold": ""}))
+    return training_leaks(seen_by(run.directory, data=data)[1:], loaded)
 
 
 def evaluation_leaks(
@@ -182,15 +187,15 @@ def evaluation_leaks(
     """
     own, *sources = seen_by(run, data=data)
     scored = identify_stored_clips(clips, [own, *sources])
+    own = _with_repeats(own, [scored], data=data)
     matches = own.match(scored)
-    was_held_out = own.was_held_out(scored)
     notes = []
     if has_same_splits and (split == "train" or is_refitted):
-        trained = [_Trained(mask=~was_held_out, may_be_more=False)]
+        trained = [TrainedClips(mask=~own.was_held_out(scored), may_be_more=False)]
     elif not own.is_known:
-        trained = [_Trained.unknown(scored)]
+        trained = [unknown_clips(scored)]
     else:
-        trained = [_copies(matches, was_held_out) if has_same_splits else _Trained.of(matches, was_held_out)]
+        trained = [trained_copies(own, scored, matches) if has_same_splits else trained_clips(own, scored, matches)]
     if has_same_splits and split == "train":
         notes.append("The run was trained on these clips, so its scores are too high.")
     elif is_refitted and (has_same_splits or matches.same.any()):
@@ -210,18 +215,18 @@ def evaluation_leaks(
             )
         notes += _doubts("the run", matches, scored, kind=f"{split} clips")
     for source in sources:
-        of_source, by_split = _source_leaks(source, {split: scored})
+        of_source, by_split = _source_leaks(source, {split: scored}, similar=own.repeats)
         notes += of_source
         trained.append(by_split[split])
     if is_other_dataset:  # Within one dataset, files of one name are different recordings.
         labelled = replace(scored, labels=label_texts(clips.index.labels, clips.tasks))
         notes += _namesake_notes([own, *sources], labelled, kind=f"{split} clips")
-    return SplitLeaks(is_trained={split: _by_any_run(trained, clips=len(scored.uris))}, notes=notes)
+    return SplitLeaks(is_trained={split: by_any_run(trained, clips=len(scored.uris))}, notes=notes)
 
 
 def file_leaks(run: str, clips: ScoredClips) -> FileLeaks:
     """Compare labelled files, or the rows of a table of features, with the seen clips of a run and its sources."""
-    runs = seen_by(run)
+    runs = [_with_repeats(seen, [clips]) for seen in seen_by(run)]
     matches = [seen.match(clips) for seen in runs]
     is_seen = np.any([of_run.same for of_run in matches], axis=0)
     note, doubts = "", []
@@ -238,10 +243,10 @@ def file_leaks(run: str, clips: ScoredClips) -> FileLeaks:
         doubts += _doubts(name, of_run, clips, kind="clips", without=is_seen)
     doubts += _namesake_notes(runs, clips, kind="clips")
     trained = [
-        _Trained.of(of_run, seen.was_held_out(clips)) if seen.is_known else _Trained.unknown(clips)
+        trained_clips(seen, clips, of_run, similar=runs[0].repeats) if seen.is_known else unknown_clips(clips)
         for seen, of_run in zip(runs, matches, strict=True)
     ]
-    is_trained = _by_any_run(trained, clips=len(clips.uris))
+    is_trained = by_any_run(trained, clips=len(clips.uris))
     return FileLeaks(is_seen=is_seen, is_trained=is_trained, note=note, doubts=tuple(doubts))
 
 
@@ -271,12 +276,6 @@ def _namesake_notes(runs: Sequence[SeenClips], clips: ScoredClips, *, kind: str)
     return notes
 
 
-def _copies(matches: Matches, was_held_out: Mask) -> _Trained:
-    """Return the trained clips in another split of the same dataset, where only the doubts of `_copy_notes` count."""
-    may_be_more = bool(np.any(matches.same_samples | matches.same_origin))
-    return _Trained(mask=matches.same & ~was_held_out, may_be_more=may_be_more)
-
-
 def _copy_notes(matches: Matches, clips: ScoredClips, *, split: str) -> list[str]:
     """Return notes on copies of training clips in another split of the same dataset, where most names repeat."""
     notes = []
@@ -299,17 +298,20 @@ def _origin_notes(run: str, mask: Mask, clips: ScoredClips, *, kind: str) -> lis
     ]
 
 
-def _source_leaks(source: SeenClips, sets: Mapping[str, ScoredClips]) -> tuple[list[str], dict[str, _Trained]]:
+def _source_leaks(
+    source: SeenClips, sets: Mapping[str, ScoredClips], *, similar: Mapping[str, Repeats]
+) -> tuple[list[str], dict[str, TrainedClips]]:
     """Find the clips of these sets, given by their names, that a source has trained on. Notes on them come first."""
     run = f"source run {source.run}"
     if not source.is_known:
         note = f"The {run} may have trained on holdout, val or test clips; checking that needs its dataset."
-        return [note], {name: _Trained.unknown(clips) for name, clips in sets.items()}
+        return [note], {name: unknown_clips(clips) for name, clips in sets.items()}
+    source = _with_repeats(source, sets.values())
     leaks, doubts, trained = {}, [], {}
     for name, clips in sets.items():
         matches, was_held_out = source.match(clips), source.was_held_out(clips)
-        trained[name] = _Trained.of(matches, was_held_out)
-        if count := trained[name].mask.sum():
+        trained[name] = trained_clips(source, clips, matches, similar=similar)
+        if count := (matches.same & ~was_held_out).sum():
             leaks[name] = f"{count} of the {len(clips.uris)} {name} clips"
         doubts += _doubts(f"the {run}", matches, clips, kind=f"{name} clips", without=was_held_out)
     if not leaks:

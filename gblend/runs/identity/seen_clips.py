@@ -9,7 +9,7 @@ about 5 bytes per key, and a clip has three to five keys. Among two million clip
 
 import json
 from collections.abc import Iterable, Iterator, Mapping, Sequence
-from dataclasses import dataclass, field, replace
+from dataclasses import asdict, dataclass, field, replace
 
 import numpy as np
 import pyarrow as pa
@@ -26,6 +26,7 @@ from gblend.pipelines.media.digests import NO_DIGEST, VARIABLE_RATE, Digest
 from gblend.pipelines.media.names import is_frame_folder
 from gblend.pipelines.shards.media_digests import read_digests_of
 from gblend.process.progress import counted_lines
+from gblend.runs.identity.repeated_values import Repeats
 from gblend.runs.identity.seen_keys import ABSENT, Keys, Mask, are_categories, hash_keys, stored_tensor_keys
 from gblend.runs.identity.youtube_origins import file_name, named_origin, stored_origins
 from gblend.schemas import Task
@@ -85,6 +86,8 @@ class SeenClips:
     """Whether the names of the files are known with their labels. Releases up to 0.15.0 stored only the names."""
     keys: Int64[np.ndarray, " keys"] = field(default_factory=lambda: np.empty(0, np.int64))
     """Sorted. A key that several clips or files share is repeated."""
+    repeats: Mapping[str, Repeats] = field(default_factory=dict)
+    """In train, for each of the ``tensors``. Releases up to 0.17.0 did not store them."""
 
     def match(self, clips: ScoredClips) -> Matches:
         """Compare clips with the training clips.
@@ -99,7 +102,7 @@ class SeenClips:
         nothing = np.zeros(len(clips.uris), bool)
         digests = [clips.digests.get(uri, NO_DIGEST) for uri in clips.uris]
         same, same_samples = self._match_digests(clips.uris, digests)
-        if modalities := self._shared_tensors(clips):
+        if modalities := self.shared_tensors(clips):
             same |= self._match_values(clips, modalities)
             return Matches(
                 same=same, same_samples=nothing, same_origin=nothing, same_name=nothing, incomparable=nothing
@@ -139,9 +142,18 @@ class SeenClips:
         if not self.tensors:
             return self._count("held out", clips.clip_ids) > 0
         was_held_out = np.zeros(len(clips.uris), bool)
-        for name in self._shared_tensors(clips):
+        for name in self.shared_tensors(clips):
             was_held_out |= self._count("held out", map(str, clips.tensors[name])) > 0
         return was_held_out
+
+    def shared_tensors(self, clips: ScoredClips) -> list[str]:
+        """Return the modalities by whose values these clips are compared."""
+        return [name for name in self.tensors if name in clips.tensors]
+
+    def has_values(self, clips: ScoredClips) -> Mask:
+        """Return a mask of the clips whose `shared_tensors` all occur in training clips, also as a category."""
+        keys = np.stack([clips.tensors[name] for name in self.shared_tensors(clips)], axis=1)
+        return ((self._occurrences(keys) > 0) | (keys == ABSENT)).all(axis=1) & (keys != ABSENT).any(axis=1)
 
     def _match_digests(self, uris: Sequence[str], digests: Sequence[Digest]) -> tuple[Mask, Mask]:
         """Return `Matches.same` and `Matches.same_samples`."""
@@ -165,10 +177,8 @@ class SeenClips:
 
     def _match_values(self, clips: ScoredClips, modalities: Sequence[str]) -> Mask:
         keys = np.stack([clips.tensors[name] for name in modalities], axis=1)
-        counts = self._occurrences(keys)
-        are_all_known = ((counts > 0) | (keys == ABSENT)).all(axis=1)
         # A value that different training clips share, such as that of a category, identifies none of them.
-        return are_all_known & (counts == 1).any(axis=1)
+        return self.has_values(clips) & (self._occurrences(keys) == 1).any(axis=1)
 
     def _has_origin(self, clips: ScoredClips) -> Mask:
         uris = clips.uris
@@ -185,9 +195,6 @@ class SeenClips:
     def _has_name(self, uris: Sequence[str], store: str) -> Mask:
         # Runs up to 0.7.0 have the paths below the root instead of the names.
         return (self._count(f"name {store}", map(file_name, uris)) > 0) | (self._count(f"path {store}", uris) > 0)
-
-    def _shared_tensors(self, clips: ScoredClips) -> list[str]:
-        return [name for name in self.tensors if name in clips.tensors]
 
     def _count(self, kind: str, texts: Iterable[str]) -> np.ndarray:
         return self._occurrences(hash_keys(kind, texts))
@@ -295,17 +302,20 @@ def seen_in_training(data: RunData, refit_splits: Sequence[str]) -> SeenClips:
     reads_media = has_media and data.inputs.not_in_videos != data.inputs.modalities
     tensors = [] if reads_media else list(data.inputs.columns)
     has_held_out = not refit_splits and not data.trains_on_heldout
+    repeats = {}
     if tensors:
         clips = join_clips(sets)
         all_rows = stored_tensor_keys(clips, tensors)
         parts.append(_identifying_keys(clips, tensors, all_rows))
+        repeats = {name: Repeats.of(all_rows[: len(train), at]) for at, name in enumerate(tensors)}
         if has_held_out:
             of_heldout = np.unique(stored_tensor_keys(heldout, tensors))
             is_trained = np.isin(of_heldout, sorted_unique(all_rows[: len(train)].ravel()), assume_unique=True)
             parts.append(hash_keys("held out", map(str, of_heldout[~is_trained & (of_heldout != ABSENT)])))
     elif has_held_out:
         parts.append(hash_keys("held out", heldout.index.clip_ids))
-    return SeenClips(stores=files.stores, tensors=tensors, has_labels=True, keys=np.sort(np.concatenate(parts)))
+    keys = np.sort(np.concatenate(parts))
+    return SeenClips(stores=files.stores, tensors=tensors, has_labels=True, keys=keys, repeats=repeats)
 
 
 def _seen_media(sets: Sequence[StoredClipDataset]) -> SeenClips:
@@ -351,7 +361,10 @@ def write_seen(path: str, runs: Sequence[SeenClips]) -> None:
         }
         for seen in runs
     ]
-    table = pa.table({"digest": np.concatenate([seen.keys for seen in runs])}, metadata={"runs": json.dumps(about)})
+    # Releases up to 0.17.0 refuse further entries in `about`.
+    repeats = [{name: asdict(each) for name, each in seen.repeats.items()} for seen in runs]
+    metadata = {"runs": json.dumps(about)} | ({"repeats": json.dumps(repeats)} if any(repeats) else {})
+    table = pa.table({"digest": np.concatenate([seen.keys for seen in runs])}, metadata=metadata)
     file = pa.BufferOutputStream()
     pq.write_table(table, file, use_dictionary=False, column_encoding="DELTA_BINARY_PACKED", compression="none")
     write_bytes(path, file.getvalue().to_pybytes())
@@ -363,10 +376,13 @@ def read_seen(path: str) -> list[SeenClips]:
     try:
         table = pq.ParquetFile(pa.BufferReader(stored)).read(use_threads=False)
         keys, start, runs = table["digest"].to_numpy(), 0, []
-        for about in json.loads(table.schema.metadata[b"runs"]):
+        metadata = table.schema.metadata
+        counts = iter(json.loads(metadata.get(b"repeats", "[]")))
+        for about in json.loads(metadata[b"runs"]):
+            repeats = {name: Repeats(**each) for name, each in next(counts, {}).items()}
             end = start + about.pop("rows")
-            runs.append(SeenClips(**about, keys=keys[start:end]))
+            runs.append(SeenClips(**about, keys=keys[start:end], repeats=repeats))
             start = end
         return runs
-    except (OSError, ValueError, KeyError, TypeError) as error:
+    except (OSError, ValueError, KeyError, TypeError, AttributeError) as error:
         raise InputError(f"{path} is damaged ({error}); {DAMAGED}") from None
