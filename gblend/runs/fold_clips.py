@@ -55,7 +55,7 @@ class FoldClips:
     given: int = 0
     """Number of these clips, in all splits."""
     doubt: str = ""
-    """A note for clips of the run's dataset whose folds cannot be found."""
+    """A note for clips that may be those of the run's dataset, and are not chosen by its fold."""
 
     def notes(self, *, scored: int) -> list[str]:
         """Say which clips were chosen, given the number of those that are used."""
@@ -84,7 +84,7 @@ def clips_of_fold(
     except (InputError, StoreError, OSError) as error:
         return _without_dataset(run, data, table, info, split=split, why=str(error))
     if _are_other_rows(own, table, fold):
-        return _as_other_rows(fold, given=len(table))
+        return _as_other_rows(_labels_of(own), table, fold=fold)
     has_folds = _has_same_folds(own, table, fold)
     if other := _as_other_clips(own["clip_id"].to_pylist(), _labels_of(own), table, fold=fold, has_folds=has_folds):
         return other
@@ -141,9 +141,9 @@ def _without_dataset(
     cells = _fold_cells(clips, fold)
     has_column = value in cells and len(fold_names(cells)) >= 3
     has_folds = has_column or (info is not None and bool(DRAWN_FOLDS.fullmatch(column)))
-    if has_folds and _may_be_other_rows(run, heldout, clips, has_column=has_column):
-        return _as_other_rows(fold, given=len(clips))
     labels = _heldout_labels(run, heldout)
+    if has_folds and _may_be_other_rows(run, heldout, clips, has_column=has_column):
+        return _as_other_rows(labels, clips, fold=fold)
     if heldout and (other := _as_other_clips(heldout, labels, clips, fold=fold, has_folds=has_folds)):
         return other
     if info is not None and DRAWN_FOLDS.fullmatch(column):
@@ -195,9 +195,17 @@ def _may_be_other_rows(run: FinishedRun, heldout: list[str], clips: pa.Table, *,
     return {splits[clip] for clip in heldout if clip in splits} != {"val" if is_val else "train"}
 
 
-def _as_other_rows(fold: str, *, given: int) -> FoldClips:
+def _as_other_rows(own: Labels, clips: pa.Table, *, fold: str) -> FoldClips:
     why = "The ids are row numbers, and the run's dataset has another number of rows"
-    return FoldClips(reason=f"{why}, so the run's fold {fold} does not choose the clips", given=given)
+    doubt = (
+        "If these rows are changed copies of the run's own, for example with noise, some may be its training clips, "
+        "and the score is too high. The fold chooses among copies that have all rows."
+    )
+    return FoldClips(
+        reason=f"{why}, so the run's fold {fold} does not choose the clips",
+        given=len(clips),
+        doubt="" if _are_unrelated(own, _labels_of(clips)) else doubt,
+    )
 
 
 def _as_other_clips(

@@ -36,3 +36,17 @@ def test_fewer_rows_are_other_clips_unless_their_folds_agree(tmp_path, has_datas
     scores = run.evaluate(write(tmp_path / "other", 54, folds=folds)).to_json()
     assert scores["clips"] == scored
     assert any("row numbers" in note and "does not choose" in note for note in scores["notes"]) == (scored == 54)
+    assert any("some may be its training clips" in note for note in scores["notes"]) == (scored == 54)
+
+
+def test_rows_with_unrelated_labels_are_not_suspected(tmp_path):
+    rng = np.random.default_rng(0)
+    own, other = (
+        gb.Dataset.from_arrays(
+            {"a": rng.normal(size=(rows, 3))}, np.arange(rows) // run_length % 3, out=tmp_path / str(rows)
+        )
+        for rows, run_length in ((150, 1), (140, 3))
+    )
+    run = gb.fit(own, gb.recipes.features().with_settings({"fold": "3-fold=0"}), out=tmp_path / "run", method="linear")
+    (note,) = run.evaluate(other).to_json()["notes"]
+    assert "does not choose" in note
