@@ -76,7 +76,7 @@ def evaluate(
             can predict. auto does what training did, but keeps them if no clip has all modalities.
         without: Modalities to hide from the model, as if every clip lacked them.
         predict_by: Main predictor of models with several heads, whose predictions are saved for every clip. Default:
-            that of the run, which stays as it is.
+            that of the run. The run keeps its own, and so do the table and the report of a comparison.
         over_time: Score events in whole videos instead of clips: average precision, and the share of right seconds.
         annotations: For --events, the events: the table that `gblend manifest events` writes beside the manifest, or
             any other file that this job reads.
@@ -177,7 +177,8 @@ def evaluate(
         refuse_unused(evaluate, "for a comparison", missing=missing, out=out, images=images)
         if split == "train":
             raise InputError("--split train does not compare methods; use val or test, or name one run with --run")
-        comparison = gblend.load_comparison(run).evaluate(
+        loaded = gblend.load_comparison(run)
+        comparison = loaded.evaluate(
             data,
             split=split,
             views=clips,
@@ -191,7 +192,11 @@ def evaluate(
         if not isinstance(comparison, gblend.Comparison):
             echo(f"\n{comparison.to_text(columns=terminal_columns())}\n\nThe table as CSV: {comparison.csv_path}")
             return Result(path=comparison.path, data=comparison.to_json())
-        comparison.save(comparison.path)
+        from gblend.api.comparison import updated  # Not at the top, so that `--help` does not wait for PyTorch.
+
+        # The stored table and report keep the predictor of the runs, by which every later job compares them.
+        stored = updated(loaded, data=data) if predict_by else comparison
+        stored.save(comparison.path)
         echo(f"\n{comparison.to_text(columns=terminal_columns())}")
         return Result(path=f"{comparison.path}/report.html", data=comparison.to_json())
     evaluation = gblend.load_run(run, unfinished=True, data=data).evaluate(

@@ -156,7 +156,8 @@ class Comparison(Tabular):
             follow_links: For files, follow links that lead out of their root.
             frame_rate: For files, the frames per second of folders of frames.
             precision: Precision of the models.
-            predict_by: Main predictor in the result and in the saved predictions, as for `Run.evaluate`.
+            predict_by: Main predictor in the result and in the saved predictions, as for `Run.evaluate`. The runs
+                keep their own, so `load_comparison` needs it again.
         """
         require_precision(precision)
         require_predictor(predict_by)
@@ -164,8 +165,7 @@ class Comparison(Tabular):
         windows, result = Views(windows_in_time=views, crops=crops), self._result
         compared = tuple(replace(run, result=predicting_by(run.result, predict_by)) for run in result.runs)
         without = tuple(sorted({without} if isinstance(without, str) else set(without)))
-        stored = read_stored_table(self.path).get("baseline", "")
-        baseline = result.table.baseline or (stored if result.table.row(stored) else "")
+        baseline = self._baseline()
         files = None
         if are_labelled_files(data):
             from gblend.api.file_evaluation import list_files  # Not at the top, so that other jobs start sooner.
@@ -192,8 +192,20 @@ class Comparison(Tabular):
         if beside := evaluated.beside:
             by_id = groups_of(compared[0], data)
             asked = compare_ablated(compared, ablation, files=beside, groups=by_id, baseline=baseline, notes=())
+        return self._with_result(evaluated, data=data, asked=asked)
+
+    def _baseline(self) -> str:
+        table, stored = self._result.table, read_stored_table(self.path).get("baseline", "")
+        return table.baseline or (stored if table.row(stored) else "")
+
+    def _updated(self, data: str) -> "Comparison":
+        result = self._result
+        evaluated = compare_runs(result.runs, data=data, baseline=self._baseline(), search_notes=result.search_notes)
+        return self._with_result(evaluated, data=data)
+
+    def _with_result(self, result: ComparisonResult, *, data: str, asked: AblationResult | None = None) -> "Comparison":
         return Comparison(
-            evaluated,
+            result,
             path=self.path,
             data=self._data,
             commands=self._commands,
@@ -294,6 +306,11 @@ class Comparison(Tabular):
 def result_of(comparison: Comparison) -> ComparisonResult:
     """Return what a comparison has computed, for the page of `auto`."""
     return comparison._result
+
+
+def updated(comparison: Comparison, *, data: str) -> Comparison:
+    """Return a comparison with the evaluations that were stored since it was loaded. Its dataset may be at ``data``."""
+    return comparison._updated(absolute(data) if data else "")
 
 
 def read_stored_table(directory: str) -> dict[str, Any]:

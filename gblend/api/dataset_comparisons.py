@@ -63,6 +63,9 @@ class DatasetComparisons(Comparison):
             )
         return DatasetComparisons({path: _own(part.evaluate(**options)) for path, part in self._parts.items()})
 
+    def _updated(self, data: str) -> Comparison:
+        return DatasetComparisons({path: part._updated(data) for path, part in self._parts.items()})
+
     def _page(self, *, title: str, data: str, clips_per_split: int) -> Page:
         moved = self._parts_of(data) if data else []
         pages = {

@@ -209,7 +209,7 @@ def prepare_search(checked: CheckedRequest, *, is_dry_run: bool) -> PreparedSear
         cost=search_cost(search, options, drawn),
         identity=identity | {name: notes for name, notes in ((LEAKS, plan.leaks), (WARNINGS, warnings)) if notes},
         plan=plan,
-        leaks=() if is_dry_run else _check_leaks(search),
+        leaks=_check_leaks(search),
         outdated=outdated,
         settings=settings,
         plain=checked.plain,
@@ -227,10 +227,11 @@ def _check_leaks(search: Search) -> list[str]:
     leaks = search_leaks(search.data, search.recipe, search.basis, init=search.recipe.init if is_new else "")
     is_trained = leaks.is_trained.get(search.split)
     if is_new and is_trained is not None and is_mostly_trained(int(is_trained.sum()), clips=len(is_trained)):
+        other_source = ", or choose another --init" if search.recipe.init else ""
         raise InputError(
             f"{is_trained.sum()} of the {len(is_trained)} {search.split} clips that would rank the trials are training "
-            "clips of a source run, or copies of training clips, and at most half may be; keep them out of the source "
-            "and of train, or choose another --init"
+            "clips of a source run, or copies of training clips, and at most half may be; keep them out of train and "
+            f"of any source run{other_source}"
         )
     return leaks.notes
 

@@ -2,8 +2,9 @@
 
 import math
 import shlex
-from collections.abc import Mapping, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from dataclasses import asdict
+from functools import partial
 from typing import Any
 
 from gblend.config import ComputeConfig, TrainConfig
@@ -13,6 +14,7 @@ from gblend.config.train_config import Auto
 from gblend.config.versions import BASE_RECIPE, RIVALS, VERSION_KEY, former_rules, names_fused, version_of
 from gblend.data.clip_index import resolve_modalities
 from gblend.data.split import open_split, strata
+from gblend.errors import InputError, StoreError
 from gblend.estimation.estimate_weights import MIN_CLIPS
 from gblend.holdout import hold_out
 from gblend.methods import is_custom, method_of_row, modality_of_row, name_in_row
@@ -24,6 +26,7 @@ from gblend.recipes import RECIPES
 from gblend.recipes.built_in import entry_of
 from gblend.runs.exposure import is_mostly_trained, refitted_splits
 from gblend.runs.finished_runs import FinishedRun
+from gblend.runs.identity.leaks import leaks_without_fold
 from gblend.runs.identity.run_files import ANNOTATIONS, ANNOTATIONS_FILE, PREDICT_BY
 from gblend.runs.identity.same_splits import has_training_clips_of
 from gblend.runs.identity.same_work import CODE_KEYS
@@ -150,7 +153,7 @@ def next_commands(run: FinishedRun, *, data: str, out: str, compute: ComputeConf
         train = ["gblend", "train", run.config[BASE_RECIPE], "--data", data, "--out", out, *averaged]
         return [
             shlex.join([*train, *compute_flags(compute)]),
-            use_command(run, directory=out, data=data, splits=_unseen_splits(run, data, refitted=["val"])),
+            use_command(run, directory=out, data=data, splits=partial(_unseen_splits, run, data, refitted=["val"])),
         ]
     is_final = run.config.get("blend", {}).get("holdout_share") == 0.0 and not run.result.fold
     flags = None if is_final or _repeats(run, final, data) else changed_flags(final, [method])
@@ -160,7 +163,7 @@ def next_commands(run: FinishedRun, *, data: str, out: str, compute: ComputeConf
     train = ["gblend", "train", run.config[BASE_RECIPE], "--data", data, "--out", out, "--method", method]
     return [
         shlex.join([*train, *flags, *compute_flags(compute)]),
-        use_command(run, directory=out, data=data, splits=_unseen_splits(run, data)),
+        use_command(run, directory=out, data=data, splits=partial(_unseen_splits, run, data)),
     ]
 
 
@@ -251,17 +254,29 @@ def _unseen_splits(run: FinishedRun, data: str = "", *, refitted: Sequence[str] 
     With ``data``, they are those for a new model like it, which has no fold, and also trains on ``refitted``.
     """
     info = find_dataset_info(data) if data else None
+    # The scores of a fold do not tell which clips of the dataset's own splits the source has trained on.
+    of_sources = _trained_by_sources(run, data) if info and run.result.fold and run.config.get("init") else None
     splits = []
     for split in ("test", "val"):
         score = run.result.primary_score(split)
         if score is None or split in (*refitted, *refitted_splits(run)) or (info and split not in info.splits):
             continue
-        if not is_mostly_trained(run.result.exposure.get(split, {}).get(run.result.primary), clips=score.count):
+        trained = run.result.exposure.get(split, {}).get(run.result.primary)
+        if not (is_mostly_trained(trained, clips=score.count) if of_sources is None else split in of_sources):
             splits.append(split)
     return splits
 
 
-def use_command(run: FinishedRun, *, directory: str, data: str, splits: Sequence[str] | None = None) -> str:
+def _trained_by_sources(run: FinishedRun, data: str) -> list[str]:
+    """Return the splits of the dataset itself whose clips the sources of a fold's run have mostly trained on."""
+    try:
+        masks = leaks_without_fold(run, data).is_trained
+    except (InputError, StoreError, OSError):  # Then only new data are sure to be unseen.
+        return ["test", "val"]
+    return [name for name, of in masks.items() if of is not None and is_mostly_trained(int(of.sum()), clips=len(of))]
+
+
+def use_command(run: FinishedRun, *, directory: str, data: str, splits: Callable[[], list[str]] | None = None) -> str:
     """Return the command that classifies a file with the model in ``directory``, which has the inputs of ``run``.
 
     A model on the user's own features, or on texts of a table, finds neither in a video, so it is scored on the first
@@ -276,9 +291,9 @@ def use_command(run: FinishedRun, *, directory: str, data: str, splits: Sequence
         knows_no_event = inputs is not None and any(NO_EVENT in task.classes for task in inputs.tasks)
         over_time = EVERY if knows_no_event and file != EXAMPLE_IMAGE else ()
         return shlex.join(["gblend", "predict", "--run", directory, file, *over_time])
-    splits = _unseen_splits(run) if splits is None else splits
-    split = ["--split", splits[0]] if splits and splits[0] != "test" else []
-    return shlex.join(["gblend", "evaluate", "--run", directory, "--data", data if splits else NEW_DATA, *split])
+    unseen = _unseen_splits(run) if splits is None else splits()
+    split = ["--split", unseen[0]] if unseen and unseen[0] != "test" else []
+    return shlex.join(["gblend", "evaluate", "--run", directory, "--data", data if unseen else NEW_DATA, *split])
 
 
 def example_file(data: str) -> str:

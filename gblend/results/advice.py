@@ -19,6 +19,7 @@ from gblend.results.text_format import (
     join_words,
     verb_form,
 )
+from gblend.results.trained_scores import has_doubtful_val
 from gblend.schemas.run import BEST_HEAD, STACK
 from gblend.scoring.guessing import Guess
 from gblend.scoring.head_metrics import BALANCED_ACCURACY
@@ -71,7 +72,8 @@ class Advice:
 def advise(table: ComparisonTable, guess: Guess | None, *, val_guess: Guess | None = None) -> Advice:
     """Judge the main table of a comparison, given what guessing reaches on its split and on val, if that is known."""
     advice = _advise(table, guess, val_guess)
-    return replace(advice, explanation=" ".join(filter(None, [advice.explanation, *score_limits(table)])))
+    limits = score_limits(table, recommended=advice.method)
+    return replace(advice, explanation=" ".join(filter(None, [advice.explanation, *limits])))
 
 
 def _advise(table: ComparisonTable, guess: Guess | None, val_guess: Guess | None) -> Advice:
@@ -88,7 +90,8 @@ def _advise(table: ComparisonTable, guess: Guess | None, val_guess: Guess | None
     first = joint_training_answer(table)
     answers = tuple(filter(None, [first, remedy_answer(table, after=first)]))
     if chosen is None:
-        unchosen = "No model is recommended, because the choice is made on val, and none has a score there."
+        score = "a usable score" if any(math.isfinite(row.val_score) for row in table.rows) else "a score"
+        unchosen = f"No model is recommended, because the choice is made on val, and none has {score} there."
         return replace(advice, answers=(*answers, unchosen))
     return replace(
         advice,
@@ -165,7 +168,8 @@ def _reasons(table: ComparisonTable, chosen: MethodRow) -> list[str]:
     """Explain the recommended method, and name the models that could not be chosen."""
     meaning = method_of_row(chosen.method).description
     reasons = [f"{capitalize(label_of_row(chosen.method))}: {meaning}."] if meaning else []
-    unpaired = [row.method for row in table.rows if row.val_difference is None and row.method != table.best_on_val]
+    rows = [row for row in table.rows if not has_doubtful_val(row.exposure)]  # `score_limits` names the others.
+    unpaired = [row.method for row in rows if row.val_difference is None and row.method != table.best_on_val]
     if labels := [label_of_row(name) for name in unpaired if not method_of_row(name).is_ensemble]:
         reasons.append(f"Not considered, for lack of val scores on the same clips and seeds: {join_words(labels)}.")
     return reasons

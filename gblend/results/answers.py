@@ -47,6 +47,8 @@ def joint_training_answer(table: ComparisonTable) -> str:
         return f"{unknown}: that takes scores of `naive` and `uni:MODALITY`." if naive or _remedies(table) else ""
     name = short_name(naive.method)
     difference = naive.differences.get(BEST_SINGLE)
+    if left_out := [label_of_row(row.method) for row in (naive, single) if table.label(row).is_mostly_trained]:
+        return f"{unknown}: that takes scores of {join_words(left_out)} on unseen {table.split} clips."
     if difference is None:
         return f"{unknown}: {name} and {label_of_row(single.method)} share no seed and clips."
     scores = (

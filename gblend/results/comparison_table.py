@@ -20,7 +20,13 @@ from gblend.results.noise import Spread, spread
 from gblend.results.paired_interval import ROUNDING
 from gblend.results.table import BASELINES, BEST_SINGLE, NAIVE, ComparisonTable, MethodRow
 from gblend.results.text_format import head_order
-from gblend.results.trained_scores import Exposure, compared_split, exposure_of, without_trained_scores
+from gblend.results.trained_scores import (
+    Exposure,
+    compared_split,
+    exposure_of,
+    has_doubtful_val,
+    without_trained_scores,
+)
 from gblend.results.training_summary import TrainingSummary, summarize_training
 from gblend.runs.finished_runs import FinishedRun
 from gblend.runs.upgrades import metric_of, with_same_metric
@@ -89,7 +95,8 @@ def comparison_table(
     on_val = {name: scores_by(_primary, own, split="val", task=task) for name, own in runs.items()}
     controls = _choose_controls(on_val if any(on_val.values()) else compared, between)
     controls |= {name: name for name in search_baselines if name in runs}
-    candidates = _candidates(on_val)
+    exposures = {name: _exposure([run for run in with_trained if run.method == name], task) for name in runs}
+    candidates = _candidates({name: own for name, own in on_val.items() if not has_doubtful_val(exposures[name])})
     best = _best(candidates, between)
     finished = finished or [FinishedRun(name="", config={}, result=run, history=(), estimates=()) for run in results]
     training = summarize_training(finished, naive=controls.get(NAIVE), task=task, metric=metric)
@@ -102,7 +109,7 @@ def comparison_table(
         if BEST_SINGLE in controls and method in candidates and not modality_of_row(method):
             primary = scores_by(_primary, own, split=split, task=task)
             row = replace(row, gain_over_unimodal=between(primary, compared[controls[BEST_SINGLE]]))
-        rows.append(replace(row, exposure=_exposure([run for run in with_trained if run.method == method], task)))
+        rows.append(replace(row, exposure=exposures[method]))
     return ComparisonTable(
         task=task,
         tasks=tasks,

@@ -96,6 +96,7 @@ def select_scores(runs: Sequence[FinishedRun], *, data: str = "", asked: Protoco
         candidates = _candidates(of_split, data=data)
         chosen = _choose(candidates, of_split)
         notes += _notes(split, of_split, candidates, chosen, has_windows=has_windows)
+        notes += _notes_on_added(runs, split, chosen)
         version = chosen.version if chosen else ""
         shown += [(split, each) for each in candidates if each.version == version]
         if chosen is not None:
@@ -164,8 +165,13 @@ def _notes(
     notes = []
     scored = [of_run for of_run in records if not all(each.path for each in of_run)]
     if others := [each.path for of_run in scored for each in of_run if not each.has_own_clips]:
-        more = f" So are {len(others) - 1} more." if len(others) > 1 else ""
-        notes.append(f"{others[0]} is left out, because it has other clips or labels than the run was scored on.{more}")
+        if len(others) == 1:
+            notes.append(f"{others[0]} is left out, because it has other clips or labels than the run was scored on.")
+        else:
+            notes.append(
+                f"{len(others)} evaluations are left out, because they have other clips or labels than their runs were "
+                f"scored on. One is {others[0]}."
+            )
     for each in candidates:
         if each is chosen or not any(record.path for record in each.records.values()):
             continue
@@ -182,8 +188,14 @@ def _notes(
             notes.append(f"Only {count} have {scores}, so methods are not compared by them; {REMEDY}.")
     if chosen is not None and chosen.is_outdated:
         notes.append(f"The clips or labels of {split} have changed since these scores; to score today's, {REMEDY}.")
-    added = [each for each in (chosen.records.values() if chosen else ()) if split not in each.run.result.scores]
-    return [*notes, *shared_notes([each.run for each in added], [*map(_notes_on_clips, added)])]
+    return notes
+
+
+def _notes_on_added(runs: Sequence[FinishedRun], split: str, chosen: _Candidate | None) -> list[str]:
+    """Return the notes of the chosen evaluations of the runs that have no own score on a split."""
+    records = chosen.records if chosen else {}
+    added = {at: each for at, each in records.items() if split not in each.run.result.scores}
+    return shared_notes(runs, [_notes_on_clips(added[at]) if at in added else [] for at in range(len(runs))])
 
 
 def _notes_on_clips(record: ScoreRecord) -> list[str]:
@@ -204,9 +216,8 @@ def shared_notes(runs: Sequence[FinishedRun], notes: Sequence[Sequence[str]]) ->
     joined = []
     for shared in alike.values():
         run, note = shared[0]
-        methods = (
-            "all methods" if len(shared) >= len(runs) else ", ".join(method_order(r.result.method for r, _ in shared))
-        )
+        is_of_all = {each.directory for each, _ in shared} == {each.directory for each in runs}
+        methods = "all methods" if is_of_all else ", ".join(method_order(each.result.method for each, _ in shared))
         example = "" if all(text == note for _, text in shared) else f", as in {run.name}"
         joined.append(f"For {methods}{example}: {note}")
     return joined

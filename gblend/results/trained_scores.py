@@ -3,7 +3,7 @@
 The score of a row is a mean over its runs. So their clips decide together, and no mean loses only some of its folds.
 """
 
-from collections.abc import Iterable, Sequence
+from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass
 from functools import partial
 from typing import Literal
@@ -62,11 +62,21 @@ def without_trained_scores(results: Sequence[RunResult]) -> list[RunResult]:
     return [change_scores(run, partial(keep, run)) if left_out else run for run in results]
 
 
+def has_doubtful_val(exposure: Mapping[str, Exposure]) -> bool:
+    """Whether the test score of a method is left out, and its trained val clips are unknown, given both by split.
+
+    A source that has trained on test has often trained on val, too. So no verdict may rest on that val score.
+    """
+    val, test = exposure.get("val"), exposure.get("test")
+    return bool(val and test and val.trained is None and is_mostly_trained(test.trained, clips=test.clips))
+
+
 def compared_split(results: Sequence[RunResult]) -> Literal["test", "val"]:
-    """Return test if a run has a score there, unless all of these are left out, and val has one."""
+    """Return test if a run has a score there, unless all of these are left out, and val has some of known exposure."""
     usable = without_trained_scores(results)
     has_test = any("test" in run.scores for run in results)
     if any(run.primary_score("test") for run in usable):
         return "test"
     is_left_out = any(run.primary_score("test") for run in results)
-    return "test" if has_test and not (is_left_out and any(run.primary_score("val") for run in usable)) else "val"
+    on_val = [run.exposure.get("val", {}).get(run.primary) for run in usable if run.primary_score("val")]
+    return "test" if has_test and not (is_left_out and on_val and None not in on_val) else "val"

@@ -114,9 +114,78 @@ def test_a_predictor_that_a_model_lacks_is_reported(root, tmp_path, lines):
         run.evaluate(predict_by="vote")
 
 
-def test_a_search_is_not_ranked_on_clips_of_its_source(root, tmp_path):
-    with pytest.raises(gb.InputError, match="24 of the 24 val clips that would rank the trials"):
-        gb.tune(root / "data", CONFIG, out=tmp_path / "search", init=root / "source", num_samples=2)
+@pytest.mark.parametrize("dry_run", [False, True])
+def test_a_search_is_not_ranked_on_clips_of_its_source(root, tmp_path, dry_run):
+    with pytest.raises(gb.InputError, match=r"24 of the 24 val clips that would rank the trials.*another --init"):
+        gb.tune(root / "data", CONFIG, out=tmp_path / "search", init=root / "source", num_samples=2, dry_run=dry_run)
+
+
+def test_a_search_on_copies_is_refused_without_advice_on_a_source(tmp_path):
+    rows = np.r_[:48, :24, 72:96]
+    copied = {name: values[rows] for name, values in FEATURES.items()}
+    data = gb.Dataset.from_arrays(copied, LABELS[rows], splits=SPLITS, out=tmp_path / "data")
+    with pytest.raises(gb.InputError, match="24 of the 24 val clips") as refusal:
+        gb.tune(data, CONFIG, out=tmp_path / "search", num_samples=2, dry_run=True)
+    assert "--init" not in str(refusal.value)
+
+
+def test_no_verdict_retreats_from_a_trained_test_to_a_val_of_unknown_count(root, tmp_path):
+    runs = [shutil.copytree(root / "tuned", tmp_path / "tuned"), tmp_path / "naive"]
+    gb.fit(root / "data", CONFIG, out=runs[1], method="naive", init=root / "source")
+    for run in runs:
+        forget_counts(run / "result.json")
+    gb.load_run(runs[0]).evaluate()
+    advice = " ".join(gb.load_comparison(*runs).advice)
+    assert "For naive joint training, the number of trained test clips is unknown" in advice
+    assert "`gblend evaluate --split test`" in advice
+    assert gb.load_comparison(runs[0], root / "scratch").recommended.path == str(root / "scratch")
+    comparison = gb.load_comparison(*runs).evaluate()
+    assert (comparison.recommended, comparison.to_json()["split"]) == (None, "test")
+    assert "`gblend evaluate --split val`" in " ".join(comparison.advice)
+    assert comparison.to_pandas()["val"].notna().all()
+    assert "unknown" not in " ".join(comparison.evaluate(split="val").advice)
+
+
+@pytest.fixture(scope="module")
+def knows_test(root):
+    """A source that has trained on the test clips alone."""
+    features = {name: values[72:] for name, values in FEATURES.items()}
+    data = gb.Dataset.from_arrays(features, LABELS[72:], splits=["train"] * 24, out=root / "only-test")
+    return gb.fit(data, CONFIG, out=root / "knows-test", method="equal")
+
+
+def test_a_recommendation_by_a_val_score_names_what_val_has_chosen(root, knows_test, tmp_path):
+    config = CONFIG.with_settings({"patience": 1, "epochs": 4})
+    tuned = gb.compare(
+        root / "data", config, out=tmp_path / "c", methods=["uni:a", "naive"], seeds=[0], init=knows_test
+    )
+    assert tuned.to_json()["split"] == "val"
+    weak = CONFIG.with_settings({"optim.learning_rate": 1e-9})
+    clean = gb.fit(root / "data", weak, out=tmp_path / "clean", method="equal")
+    advice = " ".join(gb.load_comparison(tmp_path / "c", clean).advice)
+    assert re.search(r"Use [^:]*: \S+ on val.*have also chosen the epoch", advice)
+    assert "share no seed" not in advice
+
+
+def test_the_advice_after_folds_goes_by_the_splits_of_the_dataset(root, knows_test, tmp_path):
+    comparison = gb.compare(root / "data", CONFIG, out=tmp_path, methods=["naive"], folds=3, init=knows_test)
+    assert re.search(r"gblend evaluate --run \S+/best --data \S+/data --split val\n", comparison.to_text())
+
+
+def test_a_note_of_one_evaluation_names_its_method(root, tmp_path):
+    config = CONFIG.with_settings({"blend.refit_on": "val"})
+    refit = gb.fit(root / "data", config, out=tmp_path, method="linear+equal")
+    refit.evaluate(split="val")
+    notes = gb.load_comparison(root / "scratch", refit).to_json()["notes"]
+    assert any(note.startswith("For linear+equal: The run was also trained on val") for note in notes)
+
+
+def test_evaluate_prints_another_predictor_and_the_stored_table_keeps_its_own(root, tmp_path, capsys):
+    gb.compare(root / "data", CONFIG, out=tmp_path, methods=["naive", "equal"], seeds=[0], baseline="equal")
+    before = pd.read_csv(tmp_path / "table.csv")
+    assert main(["evaluate", "--run", str(tmp_path), "--predict-by", "mean"]) == 0
+    assert "with mean" in capsys.readouterr().out
+    pd.testing.assert_frame_equal(pd.read_csv(tmp_path / "table.csv"), before)
 
 
 def test_each_table_of_a_search_has_its_task(tmp_path, monkeypatch, lines):
