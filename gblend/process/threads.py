@@ -1,5 +1,6 @@
 """Asks a file system or a store about many files at once. On a network drive, each call waits for a round trip."""
 
+import threading
 from collections.abc import Callable, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from typing import TypeVar
@@ -16,17 +17,32 @@ MAX_ITEMS_PER_TASK = 256
 
 
 def map_in_threads(
-    function: Callable[[Item], Result], items: Sequence[Item], *, title: str, unit: str = "files"
+    function: Callable[[Item], Result],
+    items: Sequence[Item],
+    *,
+    title: str,
+    unit: str = "files",
+    threads: int = THREADS,
 ) -> list[Result]:
     """Apply a function to all items, in order. If that takes long, the log gets its progress under ``title``."""
-    if len(items) < 2:
-        return [*map(function, items)]
-    count = min(MAX_ITEMS_PER_TASK, 1 + len(items) // THREADS)
-    parts = [items[start : start + count] for start in range(0, len(items), count)]
     add = counted_lines(title, unit, total=len(items))
     results: list[Result] = []
-    with ThreadPoolExecutor(THREADS) as pool:
-        for of_part in pool.map(lambda part: [*map(function, part)], parts):
-            results += of_part
-            add(len(of_part))
+    if threads == 1 or len(items) < 2:
+        for item in items:
+            results.append(function(item))
+            add(1)
+        return results
+    has_ended = threading.Event()
+
+    def work(part: Sequence[Item]) -> list[Result]:
+        return [function(item) for item in part if not has_ended.is_set()]
+
+    count = min(MAX_ITEMS_PER_TASK, 1 + len(items) // threads)
+    with ThreadPoolExecutor(threads) as pool:
+        try:
+            for of_part in pool.map(work, [items[start : start + count] for start in range(0, len(items), count)]):
+                results += of_part
+                add(len(of_part))
+        finally:
+            has_ended.set()  # After an error or Ctrl-C, only the calls that have begun are waited for.
     return results

@@ -4,6 +4,7 @@ import builtins
 import os
 import threading
 from collections import Counter
+from types import SimpleNamespace
 
 import pytest
 
@@ -11,7 +12,8 @@ from gblend.inference.inputs.clip_keys import identify_clips
 from gblend.inference.inputs.sources import expand_patterns, find_sources
 from gblend.pipelines.media.listing import list_root
 from gblend.pipelines.media.root import MediaRoot
-from gblend.process import durations
+from gblend.process import durations, threads
+from gblend.storage.files import Store
 
 VIDEOS = 40
 
@@ -75,3 +77,28 @@ def test_digests_log_their_progress_only_if_they_take_long(root, lines, monkeypa
     monkeypatch.setattr(durations, "LINE_EVERY_S", 0.0)
     MediaRoot(url=str(root)).digests(uris)
     assert lines[-1].startswith(f"digests: {VIDEOS} of {VIDEOS} files")
+
+
+def test_after_an_error_or_an_interrupt_no_further_file_is_begun(monkeypatch):
+    has_ended, begun = threading.Event(), []
+    monkeypatch.setattr(threads, "threading", SimpleNamespace(Event=lambda: has_ended))
+
+    def work(number):
+        begun.append(number)
+        if number == 0:
+            raise KeyboardInterrupt
+        assert has_ended.wait(60)
+
+    with pytest.raises(KeyboardInterrupt):
+        threads.map_in_threads(work, range(1000), title="work")
+    assert len(begun) <= threads.THREADS + 1
+
+
+def test_a_store_whose_client_has_one_connection_is_listed_by_one_thread(tmp_path, monkeypatch):
+    url, callers, entries = f"memory://{tmp_path.name}", set(), Store.entries
+    names = [f"clip{number}/a.mp4" for number in range(5)]
+    for name in names:
+        Store(url).write(name, b"video")
+    monkeypatch.setattr(Store, "entries", lambda *given: callers.add(threading.current_thread()) or entries(*given))
+    assert list_root(MediaRoot(url=url), enters=lambda _: True).files.to_pylist() == names
+    assert callers == {threading.main_thread()}
