@@ -51,6 +51,12 @@ def read_annotations(data: str, info: DatasetInfo, fold: str = "") -> pa.Table:
     return table
 
 
+def release_annotations() -> None:
+    """Give the memory of the table that was read last back to the system. Arrow would keep it for its next table."""
+    _read_table.cache_clear()
+    pa.default_memory_pool().release_unused()
+
+
 FORMER_DRAWN_COLUMN = "drawn_with_seed"
 """By this column, release 0.3.0 recorded that `gblend.Dataset.from_arrays` had drawn the splits."""
 

@@ -11,6 +11,7 @@ import torch
 from gblend.config import ComputeConfig, TrainConfig
 from gblend.config.settings import Settings
 from gblend.config.versions import former_rules, unchosen_settings, version_of
+from gblend.data.annotations import release_annotations
 from gblend.data.run_data import RunData
 from gblend.data.stored_clip_dataset import StoredClipDataset
 from gblend.estimation.probes import SubmitProbes
@@ -18,6 +19,7 @@ from gblend.methods import RunSpec, find_method
 from gblend.methods.average import Average
 from gblend.runs.average_trainer import AverageTrainer, begin_fit
 from gblend.runs.divergence import DivergenceCheck
+from gblend.runs.dominant_clips import dominated_modality_notes
 from gblend.runs.identity.seen_clips import SeenClips, seen_in_training
 from gblend.runs.make_learner import make_learner
 from gblend.runs.recorder import RunRecorder
@@ -72,6 +74,16 @@ class RunSetup:
     def seen(self) -> SeenClips:
         """The clips that the run trains on."""
         return seen_in_training(self.data, self.refitted_splits)
+
+    @cached_property
+    def dominance_notes(self) -> list[str]:
+        """The notes on modalities that a few training clips dominate."""
+        return dominated_modality_notes(self.spec.method, self.data, fold=self.requested.fold)
+
+    def examine_training_clips(self) -> None:
+        """Compute `seen` and `dominance_notes`, so that their memory is free before the outputs of scoring need it."""
+        _ = self.seen, self.dominance_notes
+        release_annotations()
 
 
 class TrainerParts(TypedDict, total=False):

@@ -9,7 +9,6 @@ from gblend.data.split import untrained_classes
 from gblend.networks import distributed
 from gblend.networks.checkpoint import save_checkpoint
 from gblend.runs.divergence import divergence_note
-from gblend.runs.dominant_clips import dominated_modality_notes
 from gblend.runs.exposure import count_trained
 from gblend.runs.identity.leaks import SplitLeaks, training_leaks
 from gblend.runs.identity.run_files import read_result
@@ -66,7 +65,7 @@ def finished_result(run: RunSetup, trainer: Trainer | None, scores: RunScores) -
     notes = [*leaks.notes]
     planned = run.data.audio_notes.get(run.spec.method)
     notes += long_audio_notes(run.spec.method, run.requested.input, run.data) if planned is None else planned
-    notes += dominated_modality_notes(run.spec.method, run.data, fold=run.requested.fold)
+    notes += run.dominance_notes
     if trainer is not None:
         if trainer.train_state.has_diverged:
             notes.insert(0, divergence_note(run.spec.name, epoch=result.epochs, kept_epoch=result.kept_epoch))

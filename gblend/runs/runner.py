@@ -197,6 +197,8 @@ class Runner:
         else:
             trainer = self._train(run, checkpoints, log)
             with phase("scoring"):
+                if distributed.rank() == 0:
+                    run.examine_training_clips()
                 scores = score_run(
                     trainer.final_model,
                     run.scored_data,
