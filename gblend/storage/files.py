@@ -28,13 +28,16 @@ from fsspec.implementations.local import LocalFileSystem
 
 from gblend.errors import InputError, StoreError
 from gblend.process.system import sync
-from gblend.process.threads import map_in_threads
+from gblend.process.threads import THREADS, map_in_threads
 from gblend.storage.clients import REQUESTS_IN_FLIGHT as REQUESTS_IN_FLIGHT, Client, open_fs
 from gblend.storage.scratch import process_scratch
 from gblend.storage.store_errors import AZURE, DeniedError, error_text, is_object_store, retry
 from gblend.storage.urls import WEB, SignedUrl, hide_signature, whole_link
 
 Response = TypeVar("Response")
+
+WEB_LISTINGS = 4
+"""Python's ``http.server`` queues five connections. A further one is tried again only after a second."""
 
 TEMPORARY = ".tmp-"
 """Start of the names of unfinished files."""
@@ -116,6 +119,13 @@ class Store:
     def is_web(self) -> bool:
         """Whether the directory is on a web server, whose paths are URLs and whose directories look like files."""
         return self.root.startswith(WEB)
+
+    @property
+    def listing_threads(self) -> int:
+        """How many threads may ask about files at once. A client that is not async, as of FTP, has one connection."""
+        if self.is_web:
+            return WEB_LISTINGS
+        return THREADS if self.is_local or getattr(self.fs, "async_impl", False) else 1
 
     def path(self, name: str) -> str:
         """Return the path of a file in the file system."""
@@ -206,7 +216,9 @@ class Store:
         """List page by page, because fsspec leaves out a directory whose connection fails."""
         found, folders = set[str](), [""]
         while folders:
-            pages = map_in_threads(self._links_below, folders, title="listing", unit="folders")
+            pages = map_in_threads(
+                self._links_below, folders, title="listing", unit="folders", threads=self.listing_threads
+            )
             names = {name for page in pages for name in page} - found
             found |= names
             folders = sorted(name for name in names if name.endswith("/"))

@@ -113,7 +113,8 @@ def _walk_store(store: Store, folders: list[str], enters: Callable[[str], bool])
     """Yield the files of some folders, each followed by those below it. Each video may be a folder of frames."""
     for start in range(0, len(folders), THREADS):
         listed = folders[start : start + THREADS]
-        for folder, names in zip(listed, map_in_threads(store.entries, listed, title="listing"), strict=True):
+        pages = map_in_threads(store.entries, listed, title="listing", threads=store.listing_threads)
+        for folder, names in zip(listed, pages, strict=True):
             entries = {f"{folder}/{name}".lstrip("/"): kind for name, kind in names.items()}
             yield [path for path, kind in entries.items() if kind != "directory"]
             below = [path for path, kind in entries.items() if kind == "directory" and enters(path)]

@@ -196,5 +196,5 @@ class Sources:
                 return False
             return uri.endswith("/") or bool(root.size(uri) if digest.size is None else digest.size)
 
-        are_there = map_in_threads(is_there, uris, title="search for missing files")
+        are_there = map_in_threads(is_there, uris, title="search for missing files", threads=root.listing_threads)
         return [uri for uri, there in zip(uris, are_there, strict=True) if not there]
