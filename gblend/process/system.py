@@ -4,6 +4,7 @@ No other module imports `fcntl` or `resource`, or reads ``/proc``. Linux has all
 limit for the memory of a decoder. On Windows, the library imports, and `require_unix` rejects what cannot work.
 """
 
+import ctypes
 import errno
 import hashlib
 import multiprocessing.util
@@ -137,6 +138,13 @@ def expect_large_tensors() -> None:
     (``mallopt(3)``). So this frees one such block. Unlike ``mallopt``, that overrides no setting of the caller.
     """
     bytes(31 * 2**20)
+
+
+def release_free_memory() -> None:
+    """Return the free memory of the C library's heap to the system. Only glibc has a function for that."""
+    trim = getattr(ctypes.CDLL(None), "malloc_trim", None) if IS_UNIX else None
+    if trim is not None:
+        trim(0)
 
 
 def allocated_bytes() -> int | None:

@@ -17,6 +17,7 @@ from gblend.data.stored_clip_dataset import StoredClipDataset
 from gblend.estimation.probes import SubmitProbes
 from gblend.methods import RunSpec, find_method
 from gblend.methods.average import Average
+from gblend.process.system import release_free_memory
 from gblend.runs.average_trainer import AverageTrainer, begin_fit
 from gblend.runs.divergence import DivergenceCheck
 from gblend.runs.dominant_clips import dominated_modality_notes
@@ -84,6 +85,7 @@ class RunSetup:
         """Compute `seen` and `dominance_notes`, so that their memory is free before the outputs of scoring need it."""
         _ = self.seen, self.dominance_notes
         release_annotations()
+        release_free_memory()  # A worker keeps that of its steps, and large arrays get memory of their own.
 
 
 class TrainerParts(TypedDict, total=False):

@@ -19,6 +19,7 @@ from gblend.data.run_data import RunData
 from gblend.data.stored_clip_dataset import WindowDataset
 from gblend.networks import distributed
 from gblend.networks.model import BlendModel
+from gblend.process.progress import counted_lines
 from gblend.schemas.heads import FUSED, branch_of, head_name, heads_by_task, select_task
 from gblend.schemas.run import (
     BEST_HEAD,
@@ -153,12 +154,18 @@ def measure_splits(
 
     Only worker 0 gets any.
     """
+    add = counted_lines("scoring", "clips", total=sum(map(len, splits.values())))
+
+    def of_pieces(clips: WindowDataset) -> Iterator[dict[str, HeadOutputs]]:
+        for piece in pieces_of(len(clips), model):
+            yield measure_outputs(model, clips, piece, spec=data.spec, without=without, refitted_head=refitted_head)
+            if distributed.rank() == 0:
+                add(len(piece))
 
     def measure(clips: WindowDataset) -> dict[str, HeadOutputs]:
-        of_piece = partial(measure_outputs, model, clips, spec=data.spec, without=without, refitted_head=refitted_head)
         return {
             key: replace(task, untrained=tuple(select_task(dict.fromkeys(untrained), key)))
-            for key, task in keep_on_first_worker(map(of_piece, pieces_of(len(clips), model)), len(clips)).items()
+            for key, task in keep_on_first_worker(of_pieces(clips), len(clips)).items()
         }
 
     return {split: measure(clips) for split, clips in splits.items()}

@@ -196,9 +196,9 @@ class Runner:
             scores = join_runs(run.needed, run.data.tasks, run.metric, run.config.stack_sum) if is_first else None
         else:
             trainer = self._train(run, checkpoints, log)
+            if distributed.rank() == 0:
+                run.examine_training_clips()
             with phase("scoring"):
-                if distributed.rank() == 0:
-                    run.examine_training_clips()
                 scores = score_run(
                     trainer.final_model,
                     run.scored_data,
