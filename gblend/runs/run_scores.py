@@ -90,17 +90,22 @@ def score_run(
         return None
     outputs, refitted_outputs = next(passes)
     splits = {split: outputs[split] for split in data.splits}
-    scores = {split: score_heads(tasks) for split, tasks in splits.items()}
+    count = counted_lines("metrics", "heads and predictors", total=None)
+    scores = {split: score_heads(tasks, count=count) for split, tasks in splits.items()}
     without: dict[str, ScoresBySplit] = {}
     if len(model.branches) == 1:
         for name in several if missing == "zero" else ():
             without[name] = {split: score_heads(tasks) for split, tasks in next(passes)[0].items()}
         return RunScores(outputs=outputs, scores=scores, predictions=None, without=without)
-    predictions = fit_and_score(outputs[HELDOUT], splits, refitted_outputs, metric=metric, stack_sum=stack_sum)
+    predictions = fit_and_score(
+        outputs[HELDOUT], splits, refitted_outputs, metric=metric, stack_sum=stack_sum, count=count
+    )
     choices = {key: choice_of(predictions, model.branches, key) for key in data.tasks}
 
     def score_lacking(lacking: Mapping[str, SplitOutputs], refit: Mapping[str, SplitOutputs]) -> ScoresBySplit:
-        by_split = {split: score_predictors(tasks, choices, refit.get(split)) for split, tasks in lacking.items()}
+        by_split = {
+            split: score_predictors(tasks, choices, refit.get(split), count=count) for split, tasks in lacking.items()
+        }
         return {split: {name: score for name, score in by.items() if score.count} for split, by in by_split.items()}
 
     for name in several:

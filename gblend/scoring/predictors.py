@@ -19,7 +19,7 @@ A task whose classes no clip has is left out.
 """
 
 import math
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Callable, Iterator, Mapping, Sequence
 from dataclasses import dataclass
 from functools import cache
 
@@ -41,6 +41,13 @@ Truth = Int[np.ndarray, " clips"] | Bool[np.ndarray, "clips classes"]
 
 SplitOutputs = Mapping[str, HeadOutputs]
 """What some heads predict on the clips of one split, by task key (`gblend.schemas.heads`)."""
+
+Count = Callable[[int], object]
+"""Is told of each head or predictor that has been scored. For the val of AudioSet, one takes several seconds."""
+
+
+def _ignore(_scored: int) -> None:
+    pass
 
 
 @dataclass(frozen=True, kw_only=True, slots=True)
@@ -201,6 +208,7 @@ def fit_and_score(
     *,
     metric: str = ACCURACY,
     stack_sum: str,
+    count: Count = _ignore,
 ) -> PredictionScores:
     """Fit all predictors on V, task by task, and score them on every split.
 
@@ -209,7 +217,8 @@ def fit_and_score(
     choices = {key: choose(outputs, metric=metric, stack_sum=stack_sum) for key, outputs in heldout.items()}
     return PredictionScores(
         scores={
-            split: score_predictors(outputs, choices, (refitted or {}).get(split)) for split, outputs in splits.items()
+            split: score_predictors(outputs, choices, (refitted or {}).get(split), count=count)
+            for split, outputs in splits.items()
         },
         ranking=tuple(head_name(key, heldout[key].heads[i]) for key, choice in choices.items() for i in choice.ranking),
         stack_weights={
@@ -223,7 +232,11 @@ def fit_and_score(
 
 
 def score_predictors(
-    outputs: SplitOutputs, choices: Mapping[str, Choice], refitted: SplitOutputs | None = None
+    outputs: SplitOutputs,
+    choices: Mapping[str, Choice],
+    refitted: SplitOutputs | None = None,
+    *,
+    count: Count = _ignore,
 ) -> dict[str, HeadScore]:
     """Score all predictors, with the choices made on V by task key."""
 
@@ -241,18 +254,23 @@ def score_predictors(
     like_best_head = set(COMBINED) if has_one_head else set()
     if any(choices[key].stack_factor != 1 for key in outputs):  # The factor also damps a single head.
         like_best_head.discard(STACK)
-    return _by_head_name({name: scores_of(BEST_HEAD if name in like_best_head else name) for name in names})
+    scores = {}
+    for name in names:
+        scores[name] = scores_of(BEST_HEAD if name in like_best_head else name)
+        count(1)
+    return _by_head_name(scores)
 
 
-def score_heads(outputs: SplitOutputs) -> dict[str, HeadScore]:
+def score_heads(outputs: SplitOutputs, *, count: Count = _ignore) -> dict[str, HeadScore]:
     """Score every head on its own clips.
 
     Losses and accuracies equal those of `gblend.training.measure.measure` on the same clips.
     """
-    heads = next(iter(outputs.values())).heads
-    return _by_head_name(
-        {head: _score_tasks(outputs, [prediction_of_head(task, head) for task in outputs.values()]) for head in heads}
-    )
+    scores = {}
+    for head in next(iter(outputs.values())).heads:
+        scores[head] = _score_tasks(outputs, [prediction_of_head(task, head) for task in outputs.values()])
+        count(1)
+    return _by_head_name(scores)
 
 
 def _score_tasks(outputs: SplitOutputs, predictions: Sequence[MaskedLogProbs]) -> dict[str | None, HeadScore]:

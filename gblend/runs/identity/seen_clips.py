@@ -309,7 +309,7 @@ def seen_in_training(data: RunData, refit_splits: Sequence[str]) -> SeenClips:
         parts.append(_identifying_keys(clips, tensors, all_rows))
         repeats = {name: Repeats.of(all_rows[: len(train), at]) for at, name in enumerate(tensors)}
         if has_held_out:
-            of_heldout = np.unique(stored_tensor_keys(heldout, tensors))
+            of_heldout = np.unique(all_rows[len(train) :])
             is_trained = np.isin(of_heldout, sorted_unique(all_rows[: len(train)].ravel()), assume_unique=True)
             parts.append(hash_keys("held out", map(str, of_heldout[~is_trained & (of_heldout != ABSENT)])))
     elif has_held_out:
