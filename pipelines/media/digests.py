@@ -17,10 +17,13 @@ from dataclasses import dataclass
 from functools import cache
 from hashlib import blake2b, file_digest
 
+import pyarrow as pa
+
 from gblend.pipelines.decoding.errors import DecodeError
 from gblend.pipelines.media.local_files import local_frames, resolve
 from gblend.pipelines.media.names import is_frame_folder
 from gblend.process.threads import map_in_threads
+from gblend.schemas.tables import pc
 from gblend.storage.files import sha256_of
 
 LOCAL = "local"
@@ -112,6 +115,26 @@ class Digest:
 
 NO_DIGEST = Digest(store="", value="")
 """Stands for the digest of a file on a web server, or of a row of a table."""
+
+
+def stores_of(texts: pa.Array) -> pa.Array:
+    """Return `Digest.store` of stored digests, without an object for each.
+
+    >>> stores_of(pa.array(["0f3a+77", "5 ETag a b", "5  ", ""])).to_pylist()
+    ['local', 'ETag', '', '']
+    """
+    remote = pc.list_element(pc.split_pattern(pc.binary_join_element_wise(texts, " ", ""), " ", max_splits=2), 1)
+    return pc.if_else(pc.or_(pc.match_substring(texts, " "), pc.equal(texts, "")), remote, LOCAL)
+
+
+def samples_of(texts: pa.Array) -> pa.Array:
+    """Return `Digest.of_samples` of those stored digests that have `Digest.whole`.
+
+    >>> samples_of(pa.array(["0f3a+77", "1f", "5 ETag a+b"])).to_pylist()
+    ['0f3a']
+    """
+    has_whole = pc.and_not(pc.match_substring(texts, "+"), pc.match_substring(texts, " "))
+    return pc.list_element(pc.split_pattern(texts.filter(has_whole), "+"), 0)
 
 
 @dataclass(frozen=True, kw_only=True, slots=True)

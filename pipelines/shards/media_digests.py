@@ -4,14 +4,14 @@ So a job notices media files that were replaced by others with the same name and
 file is marked as outdated if stored clips may be older than its digest, as after a download that was completed.
 """
 
-from collections.abc import Collection, Iterator, Mapping
+from collections.abc import Collection, Mapping
 from dataclasses import dataclass
 
 import pyarrow as pa
 import pyarrow.parquet as pq
 
 from gblend.errors import InputError
-from gblend.pipelines.media.digests import NO_DIGEST, Digest
+from gblend.pipelines.media.digests import Digest
 from gblend.schemas.tables import pc
 from gblend.storage.files import Store
 
@@ -19,9 +19,6 @@ MEDIA_FILE = "media.parquet"
 
 OUTDATED = "outdated"
 """Column with the marks. It is missing if no file has one."""
-
-CHUNK_FILES = 2**14
-"""Number of digests that `read_digests_of` parses at a time."""
 
 
 @dataclass(frozen=True, kw_only=True, slots=True)
@@ -44,16 +41,14 @@ def read_digests(store: Store) -> dict[str, Digest]:
     return {uri: Digest.parse(text) for uri, text in texts.items()}
 
 
-def read_digests_of(store: Store, uris: pa.Array) -> Iterator[dict[str, Digest]]:
-    """Yield the stored digests of some distinct files in chunks, with `NO_DIGEST` for those without one."""
-    table = _read_table(store)
+def read_digests_of(store: Store, uris: pa.Array) -> pa.Table:
+    """Return ``uri`` and ``digest`` of some distinct files, in any order. The text is empty if a file has no digest."""
+    table = _read_table(store).select(["uri", "digest"])
     table = table.filter(pc.is_in(table["uri"], value_set=uris))
-    for batch in table.to_batches(CHUNK_FILES):
-        yield dict(zip(batch["uri"].to_pylist(), map(Digest.parse, batch["digest"].to_pylist()), strict=True))
-    if len(table) < len(uris):
-        others = uris.filter(pc.invert(pc.is_in(uris, value_set=table["uri"])))
-        for start in range(0, len(others), CHUNK_FILES):
-            yield dict.fromkeys(others.slice(start, CHUNK_FILES).to_pylist(), NO_DIGEST)
+    if len(table) == len(uris):
+        return table
+    others = uris.filter(pc.invert(pc.is_in(uris, value_set=table["uri"])))
+    return pa.concat_tables([table, pa.table([others, pa.repeat("", len(others))], schema=table.schema)])
 
 
 def compare_digests(store: Store, now: Mapping[str, Digest]) -> ComparedDigests:

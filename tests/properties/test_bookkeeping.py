@@ -44,9 +44,9 @@ TASKS = st.sampled_from([{"": SINGLE}, {"": MULTI}, {"verb": SINGLE, "event": MU
 @pytest.fixture(scope="module", autouse=True)
 def small_chunks():
     with pytest.MonkeyPatch.context() as patch:
-        for module in (text_column, seen_clips, seen_keys):
+        for module in (text_column, seen_clips):
             patch.setattr(module, "CHUNK_ROWS", 4)
-        patch.setattr(media_digests, "CHUNK_FILES", 3)
+        patch.setattr(seen_keys, "HASHED_AT_ONCE", 3)
         yield
 
 
@@ -136,7 +136,7 @@ def test_a_run_has_one_key_for_each_name_and_origin_and_one_for_each_file_with_a
         for split, count in {"train": 16, "val": 5}.items()
     }
     data = write_dataset(tmp_path / "data", clips, spec=FeatureSpec(rgb=RgbSpec(fixed_size_px=(20, 24))))
-    texts = ["", "0f", "0f+77", "1f+77", "5 ETag a", "5 mtime 1", "5  "]
+    texts = ["", "0f", "0f+77", "1f+77", "5 ETag a", "5 crc32c a+b", "5 mtime 1", "5  "]
     stored = {clip.uri: str(rng.choice(texts)) for of_split in clips.values() for clip in of_split}
     media_digests.write_digests(Store(data), {uri: Digest.parse(text) for uri, text in stored.items() if text})
     blend = {"holdout_share": rng.choice([0.0, 0.25]).item()}
@@ -146,7 +146,7 @@ def test_a_run_has_one_key_for_each_name_and_origin_and_one_for_each_file_with_a
     trained = [clip for split in ("train", *refitted) for clip in clips[split]]
     files = {clip.uri: stored[clip.uri] for clip in trained}
     expected = Counter(key_of("file", text) for text in files.values() if text)
-    expected.update(key_of("samples", text.partition("+")[0]) for text in files.values() if "+" in text)
+    expected.update(key_of("samples", text.partition("+")[0]) for text in files.values() if text.endswith("+77"))
     name_of = {uri: uri.split("/")[1] for uri in files}
     expected.update({key_of(f"name {Digest.parse(text).store}", name_of[uri]) for uri, text in files.items()})
     expected.update({key_of("origin", named_origin(uri)) for uri in files if named_origin(uri)})

@@ -22,7 +22,7 @@ from gblend.data.sorting import sorted_unique
 from gblend.data.stored_clip_dataset import StoredClipDataset
 from gblend.data.text_column import CHUNK_ROWS
 from gblend.errors import InputError
-from gblend.pipelines.media.digests import NO_DIGEST, VARIABLE_RATE, Digest
+from gblend.pipelines.media.digests import NO_DIGEST, VARIABLE_RATE, Digest, samples_of, stores_of
 from gblend.pipelines.media.names import is_frame_folder
 from gblend.pipelines.shards.media_digests import read_digests_of
 from gblend.process.progress import counted_lines
@@ -209,8 +209,8 @@ def identify_stored_clips(clips: StoredClipDataset, runs: Sequence[SeenClips]) -
     modalities = [name for name in clips.columns if any(name in run.tensors for run in runs)]
     digests: dict[str, Digest] = {}
     if has_files and clips.reader.info.features.modalities:
-        for chunk in read_digests_of(Store(clips.reader.files.data), clips.index.uris.array.unique()):
-            digests |= chunk
+        table = read_digests_of(Store(clips.reader.files.data), clips.index.uris.array.unique())
+        digests = dict(zip(table["uri"].to_pylist(), map(Digest.parse, table["digest"].to_pylist()), strict=True))
     return ScoredClips(
         clip_ids=list(clips.index.clip_ids),
         uris=list(clips.index.uris),
@@ -262,22 +262,23 @@ def copies_of_tensors(clips: StoredClipDataset) -> Int64[np.ndarray, " clips"]:
 
 def seen_files(files: Mapping[str, Digest], *, run: str = "", origins: Iterable[str] = ()) -> SeenClips:
     """Describe training files, given each path's digest or `NO_DIGEST`, and the `segment_origins` of their clips."""
-    return replace(_describe_files([files], [hash_keys("origin", filter(None, origins))]), run=run)
+    columns = {"uri": pa.array(files, pa.string()), "digest": pa.array(map(str, files.values()), pa.string())}
+    return replace(_describe_files([pa.record_batch(columns)], [hash_keys("origin", filter(None, origins))]), run=run)
 
 
-def _describe_files(chunks: Iterable[Mapping[str, Digest]], of_clips: Iterable[Keys]) -> SeenClips:
-    """Describe distinct files, of which only a chunk is in memory at a time. ``of_clips`` are further keys."""
+def _describe_files(chunks: Iterable[pa.RecordBatch], of_clips: Iterable[Keys]) -> SeenClips:
+    """Describe distinct files, given as by `read_digests_of`, in chunks. ``of_clips`` are further keys."""
     stores: set[str] = set()
     # The number of files with a digest tells a copy from a coincidence. Every other key is stored once.
     counted, once = list[Keys](), list[Keys]()
     for files in chunks:
-        of_chunk = {digest.store for digest in files.values()}
-        stores |= of_chunk
-        counted.append(hash_keys("file", filter(None, map(str, files.values()))))
-        counted.append(hash_keys("samples", (str(digest.of_samples()) for digest in files.values() if digest.whole)))
-        once.append(hash_keys("origin", filter(None, map(named_origin, files))))
-        for store in of_chunk:
-            once.append(hash_keys(f"name {store}", (file_name(uri) for uri, of in files.items() if of.store == store)))
+        uris, texts, of_file = files["uri"], files["digest"], stores_of(files["digest"])
+        counted.append(hash_keys("file", filter(None, texts.to_pylist())))
+        counted.append(hash_keys("samples", samples_of(texts).to_pylist()))
+        once.append(hash_keys("origin", filter(None, map(named_origin, uris.to_pylist()))))
+        for store in of_file.unique().to_pylist():
+            stores.add(store)
+            once.append(hash_keys(f"name {store}", map(file_name, uris.filter(pc.equal(of_file, store)).to_pylist())))
     distinct = sorted_unique(np.concatenate([*once, *of_clips]))
     once.clear()
     return SeenClips(stores=sorted(stores), keys=np.sort(np.concatenate([*counted, distinct])))
@@ -323,8 +324,8 @@ def _seen_media(sets: Sequence[StoredClipDataset]) -> SeenClips:
     uris = pa.chunked_array([clips.index.uris.array for clips in sets]).unique()
     add = counted_lines("keys of the clips", "files and labels", total=len(uris) + sum(map(len, sets)))
 
-    def files() -> Iterator[Mapping[str, Digest]]:
-        for chunk in read_digests_of(Store(sets[0].reader.files.data), uris):
+    def files() -> Iterator[pa.RecordBatch]:
+        for chunk in read_digests_of(Store(sets[0].reader.files.data), uris).to_batches(CHUNK_ROWS):
             yield chunk
             add(len(chunk))
 

@@ -3,17 +3,20 @@
 from collections.abc import Iterable, Iterator, Sequence
 from hashlib import sha256
 from itertools import islice
+from typing import Any
 
 import numpy as np
 import pyarrow as pa
 from jaxtyping import Bool, Int64
 
 from gblend.data.stored_clip_dataset import StoredClipDataset
-from gblend.data.text_column import CHUNK_ROWS
 from gblend.process.progress import counted_lines
 from gblend.schemas.layout import feature_file
 
 KEY_BYTES = 7
+
+HASHED_AT_ONCE = 256
+"""So many values are in memory at a time. A tensor may have megabytes."""
 
 ABSENT = -1
 """Stands for the key of a tensor that a clip lacks."""
@@ -34,10 +37,13 @@ def hash_keys(kind: str, values: Iterable[str] | Iterable[bytes]) -> Int64[np.nd
     True
     """
     start = f"{kind}\0".encode()
-    hashes = (sha256(start + (each.encode() if isinstance(each, str) else each)).digest()[:8] for each in values)
+    rest: Any = iter(values)
     parts = [np.empty(0, np.int64)]
-    while chunk := b"".join(islice(hashes, CHUNK_ROWS)):
-        parts.append((np.frombuffer(chunk, ">u8") >> 8 * (8 - KEY_BYTES)).astype(np.int64))
+    while chunk := list(islice(rest, HASHED_AT_ONCE)):
+        encoded: Any = map(str.encode, chunk) if isinstance(chunk[0], str) else chunk
+        hashes = b"".join([sha256(start + each).digest() for each in encoded])
+        first_words = np.frombuffer(hashes, ">u8").reshape(len(chunk), -1)[:, 0]
+        parts.append((first_words >> 8 * (8 - KEY_BYTES)).astype(np.int64))
     return np.concatenate(parts)
 
 

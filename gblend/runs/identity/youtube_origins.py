@@ -9,7 +9,7 @@ import re
 from collections.abc import Iterable, Iterator
 
 from gblend.data.stored_clip_dataset import StoredClipDataset
-from gblend.data.text_column import CHUNK_ROWS
+from gblend.data.text_column import CHUNK_ROWS, TextColumn
 from gblend.schemas.tables import pc
 from gblend.storage.dataset_files import read_annotations_table
 
@@ -27,6 +27,9 @@ OFFICIAL_SPAN = re.compile(r"_\d{6}_\d{6}(?:\.|$)")
 
 YOUTUBE_VIDEO = re.compile(r"Y?([A-Za-z0-9_-]{11})(?:\.[A-Za-z]\w*)?")
 """Matches the name of a whole video."""
+
+MAY_BE_VIDEO = r"(^|/)[\w-]{11,12}(\.[^/]*)?/*$"
+"""Matches every path whose name `YOUTUBE_VIDEO` matches. It is for Arrow, whose ``\\w`` is only ASCII."""
 
 ONE_CASE = re.compile(r".[^A-Z]+|[^a-z]+")
 """Matches names such as ``Interview01`` and ``VID_0000001``, and about one in a hundred YouTube ids."""
@@ -71,7 +74,8 @@ def segment_origins(uris: Iterable[str], starts_s: Iterable[float | None]) -> li
 def stored_origins(clips: StoredClipDataset) -> Iterator[str]:
     """Yield `segment_origins` for the clips of a dataset; nothing if no file is named as a whole video."""
     file, uris = clips.reader.info.annotations, clips.index.uris  # Release 0.1.0 stored no annotations.
-    if not file or not any(map(_video_id, uris)):
+    candidates = uris.array.filter(pc.match_substring_regex(uris.array, MAY_BE_VIDEO))
+    if not file or not any(map(_video_id, TextColumn(candidates))):
         return
     table = read_annotations_table(clips.reader.files.data, file, columns=["clip_id", "start_s"])
     starts_s = table["start_s"].take(pc.index_in(clips.index.clip_ids.array, value_set=table["clip_id"]))
