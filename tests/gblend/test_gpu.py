@@ -157,18 +157,6 @@ def test_the_faster_layers_are_as_exact_as_the_plain_ones_in_bf16(cuda, block):
         assert (of_fast - wanted).norm() <= 2 * max((of_plain - wanted).norm(), rounding)
 
 
-def test_depthwise_convolutions_get_contiguous_maps(cuda):
-    config = replace(paper_r3d50().model, visual_block="ip_csn", visual_depth=None, visual_layers=(2, 1))
-    trunk, formats = resnet3d(config, in_channels=3).to(cuda), []
-    for part in trunk.modules():
-        if isinstance(part, torch.nn.Conv3d) and part.groups > 1:
-            part.register_forward_hook(lambda _, inputs, y: formats.extend(x.is_contiguous() for x in (*inputs, y)))
-    with torch.autocast("cuda", dtype=torch.bfloat16):
-        trunk(torch.randn(2, 3, 4, 32, 32, device=cuda))
-    assert len(formats) >= 6
-    assert all(formats)
-
-
 def test_the_patch_embedding_of_videos_equals_the_convolution_in_bf16(cuda):
     convolution = torch.nn.Conv3d(3, 768, (2, 16, 16), stride=(2, 16, 16)).to(cuda)
     video = torch.randn(2, 3, 16, 224, 224, device=cuda)

@@ -86,7 +86,6 @@ def test_if_all_groups_exceed_the_limit_v_is_the_smallest(data):
 
 def test_hashes_that_are_made_in_chunks_are_those_of_the_whole_json(data, monkeypatch):
     monkeypatch.setattr("gblend.data.text_column.CHUNK_ROWS", 7)
-    monkeypatch.setattr("gblend.data.fingerprints.CHUNK_ROWS", 7)
     run = load_run_data(data, config_with(0), LoaderSettings(memory_bytes=0))
     ids, groups = [f'c"{i}' for i in range(CLIPS)], [f"g{i // 2}" for i in range(CLIPS)]
     labels = {task.name: [labels_of(i)[task.name] for i in range(CLIPS)] for task in TASKS}

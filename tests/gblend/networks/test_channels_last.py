@@ -63,5 +63,24 @@ def test_joined_maps_of_video_and_audio_are_channels_last():
 def test_cudnn_would_keep_them_channels_last():
     """Tensors without values follow the rules of a GPU, also where there is none."""
     with FakeTensorMode(), torch.device("cuda"):
-        for trunk, x in [*(visual_trunk(*names) for names in VISUAL), *(audio_trunk(stem) for stem in STEMS)]:
+        dense = [names for names in VISUAL if "csn" not in names[0]]
+        for trunk, x in [*(visual_trunk(*names) for names in dense), *(audio_trunk(stem) for stem in STEMS)]:
             require_channels_last(trunk, x, backward=False)
+
+
+@pytest.mark.skipif(torch.version.cuda is None, reason="PyTorch was built without CUDA")
+@pytest.mark.parametrize(("block", "kind"), [names for names in VISUAL if "csn" in names[0]])
+def test_depthwise_convolutions_of_a_gpu_would_get_pytorchs_kernels_and_not_cudnns(block, kind):
+    backends = []
+
+    def note_backend(conv, inputs):
+        arguments = (None, conv.stride, conv.padding, conv.dilation, False, (0, 0, 0), conv.groups)
+        backends.append(torch._C._select_conv_backend(inputs[0], conv.weight, *arguments).name)
+
+    with FakeTensorMode(), torch.device("cuda"):
+        trunk, x = visual_trunk(block, kind)
+        for part in trunk.modules():
+            if isinstance(part, torch.nn.Conv3d) and part.groups > 1:
+                part.register_forward_pre_hook(note_backend)
+        trunk(x)
+    assert set(backends) == {"CudaDepthwise3d"}
