@@ -1,6 +1,6 @@
 """Other forms of two layers of the 3D trunks, for which CUDA has faster kernels. They differ only by rounding.
 
-On an H200, each saves about a sixth of a step of R3D-50 in bf16. Parameters and buffers keep their names and shapes.
+Parameters and buffers keep their names and shapes. docs/gpus.md has the times on an H200.
 """
 
 import torch
