@@ -327,9 +327,10 @@ def test_workers_leave_the_scan_to_the_driver(unseen, reads, monkeypatch, tmp_pa
     run = gb.fit(unseen, reading("logmel"), out=tmp_path / "run")
     assert set(reads.values()) == {2}  # The sample of the plan, and the scan.
     assert counts_in(read_run(run.path).result.notes) == [(count_noted(), len(CLIPS) - 1)]
-    reads.clear()
     task = EvaluationTask(run=run.path, data=unseen, split="test", views=CENTRAL)
-    task.work(WorkerProcess.alone(gb.ComputeConfig(in_process=True), sharers=1))
+    _, opened = task.open(None)
+    reads.clear()
+    replace(task, findings=opened.findings).work(WorkerProcess.alone(gb.ComputeConfig(in_process=True), sharers=1))
     assert not reads
 
 
