@@ -65,6 +65,21 @@ class NoLocksError(OSError):
     """The file system, or the operating system, cannot lock files."""
 
 
+def read_at(descriptor: int, start: int, size: int) -> bytes:
+    """Read so many bytes from a position, or up to the end of the file. On Unix, that is usually one call."""
+    data = b""
+    while len(data) < size:
+        if IS_UNIX:
+            more = os.pread(descriptor, size - len(data), start + len(data))
+        else:
+            os.lseek(descriptor, start + len(data), os.SEEK_SET)
+            more = os.read(descriptor, size - len(data))
+        if not more:
+            break
+        data += more
+    return data
+
+
 def lock_file(descriptor: int, *, shared: bool = False, wait: bool = True) -> bool:
     """Lock an open file until it is closed. Without ``wait``, return False if somebody else has locked it."""
     if not IS_UNIX:

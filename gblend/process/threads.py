@@ -2,18 +2,16 @@
 
 import threading
 from collections.abc import Callable, Sequence
-from concurrent.futures import ThreadPoolExecutor
+from concurrent.futures import ThreadPoolExecutor, wait
 from typing import TypeVar
 
+from gblend.process.durations import PROGRESS_INTERVAL_S
 from gblend.process.progress import counted_lines
 
 Item = TypeVar("Item")
 Result = TypeVar("Result")
 
 THREADS = 16
-
-MAX_ITEMS_PER_TASK = 256
-"""A task for each item would take longer than a call on a local disk."""
 
 
 def map_in_threads(
@@ -24,25 +22,39 @@ def map_in_threads(
     unit: str = "files",
     threads: int = THREADS,
 ) -> list[Result]:
-    """Apply a function to all items, in order. If that takes long, the log gets its progress under ``title``."""
+    """Apply a function to all items. The results are in their order, and the error of the first one is raised.
+
+    If that takes long, the log gets its progress under ``title``.
+    """
     add = counted_lines(title, unit, total=len(items))
-    results: list[Result] = []
+    results: dict[int, Result] = {}
     if threads == 1 or len(items) < 2:
-        for item in items:
-            results.append(function(item))
+        for at, item in enumerate(items):
+            results[at] = function(item)
             add(1)
-        return results
-    has_ended = threading.Event()
+        return [*results.values()]
+    errors: dict[int, BaseException] = {}
+    # The threads share one iterator, because a task for each item would take longer than a call on a local disk.
+    positions, has_ended = iter(range(len(items))), threading.Event()
 
-    def work(part: Sequence[Item]) -> list[Result]:
-        return [function(item) for item in part if not has_ended.is_set()]
+    def work() -> None:
+        while not has_ended.is_set() and (at := next(positions, None)) is not None:
+            try:
+                results[at] = function(items[at])
+            except BaseException as error:
+                errors[at] = error
+                has_ended.set()
 
-    count = min(MAX_ITEMS_PER_TASK, 1 + len(items) // threads)
     with ThreadPoolExecutor(threads) as pool:
         try:
-            for of_part in pool.map(work, [items[start : start + count] for start in range(0, len(items), count)]):
-                results += of_part
-                add(len(of_part))
+            running, reported = {pool.submit(work) for _ in range(min(threads, len(items)))}, 0
+            while running:
+                running = wait(running, timeout=PROGRESS_INTERVAL_S).not_done
+                done = len(results)
+                add(done - reported)
+                reported = done
         finally:
-            has_ended.set()  # After an error or Ctrl-C, only the calls that have begun are waited for.
-    return results
+            has_ended.set()  # After Ctrl-C, only the calls that have begun are waited for.
+    if errors:
+        raise errors[min(errors)]
+    return [results[at] for at in range(len(items))]

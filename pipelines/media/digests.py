@@ -12,6 +12,7 @@ frames.
 
 import os
 import re
+import stat
 from collections.abc import Iterable
 from dataclasses import dataclass
 from functools import cache
@@ -22,6 +23,7 @@ import pyarrow as pa
 from gblend.pipelines.decoding.errors import DecodeError
 from gblend.pipelines.media.local_files import local_frames, resolve
 from gblend.pipelines.media.names import is_frame_folder
+from gblend.process.system import read_at
 from gblend.process.threads import map_in_threads
 from gblend.schemas.tables import pc
 from gblend.storage.files import sha256_of
@@ -155,18 +157,24 @@ def digest_local(folder: str, uris: Iterable[str], *, follow_links: bool, only_s
     """Return the digests of the readable entries among ``uris`` below a local folder."""
     root, names = os.path.realpath(folder), list(dict.fromkeys(uris))
     real_folder = cache(os.path.realpath)  # It takes a call for each part of the path.
+    below_root = os.path.join(root, "")
 
-    def real_path(uri: str) -> str:
+    def real_file(uri: str) -> str | None:
+        """Return the real path of a regular file. Each call of the file system hands the GIL to another thread."""
         parent, name = os.path.split(os.path.join(root, uri))
         path = os.path.normpath(os.path.join(real_folder(parent), name))
-        return os.path.realpath(path) if os.path.islink(path) else path
+        mode = os.lstat(path).st_mode
+        if stat.S_ISLNK(mode):
+            path = os.path.realpath(path)
+            mode = os.stat(path).st_mode
+        return path if stat.S_ISREG(mode) else None
 
     def digest(uri: str) -> Digest | None:
         try:
             if is_frame_folder(uri):
                 return _digest_frames(resolve(root, uri, follow_links=follow_links), only_samples=only_samples)
-            path = real_path(uri)
-            if not os.path.isfile(path) or not (follow_links or os.path.commonpath([root, path]) == root):
+            path = real_file(uri)
+            if path is None or not (follow_links or path == root or path.startswith(below_root)):
                 return None
             return _digest_file(path, uri, only_samples=only_samples)
         except (OSError, ValueError, DecodeError):  # Decoding reports why. A path with a null byte is a ValueError.
@@ -196,11 +204,10 @@ def has_uncompressed_track(samples: bytes) -> bool:
 
 
 def _digest_file(path: str, uri: str, *, only_samples: bool) -> Digest:
-    with open(path, "rb") as file:
-        size, samples = os.fstat(file.fileno()).st_size, b""
-        for start in sorted({0, size // 2, max(0, size - SAMPLE_BYTES)}):
-            file.seek(start)
-            samples += file.read(SAMPLE_BYTES)
+    with open(path, "rb", buffering=0) as file:
+        size = os.fstat(file.fileno()).st_size
+        starts = sorted({0, size // 2, max(0, size - SAMPLE_BYTES)})
+        samples = b"".join([read_at(file.fileno(), start, SAMPLE_BYTES) for start in starts])
         digest = blake2b(size.to_bytes(8) + samples, digest_size=8).hexdigest()
         if only_samples or size <= 2 * SAMPLE_BYTES:  # The samples cover such a tiny file.
             return Digest(store=LOCAL, value=digest)

@@ -5,7 +5,6 @@ Contents decide. A time counts only for a large video, whose digest covers sampl
 
 import logging
 from collections.abc import Callable, Mapping
-from concurrent.futures import ThreadPoolExecutor
 from dataclasses import dataclass, field
 
 import numpy as np
@@ -20,6 +19,7 @@ from gblend.pipelines.settings import PreprocessConfig
 from gblend.pipelines.shards.finished_shards import THREADS, FinishedShard, changed_files, is_stored, is_whole
 from gblend.pipelines.shards.media_digests import ComparedDigests, compare_digests
 from gblend.pipelines.shards.tensors import compare_features, corrected_features
+from gblend.process.threads import map_in_threads
 from gblend.schemas.layout import CLIPS_FILE
 from gblend.schemas.tables import AUDIO_URI, pc
 from gblend.storage.dataset_files import read_shard_table
@@ -96,8 +96,9 @@ def compare_media(
         unknown = {uri for uri in uris if uri not in compared.equal or not digests[uri].store}
         compare = _feature_comparison(store, config, unknown=unknown, known=set(uris) - unknown, unread=uncompared)
         corrected.update(uri for shard in finished.values() for uri in corrected_features(shard, unknown, config))
-    with ThreadPoolExecutor(1 if media.is_table else THREADS) as pool:
-        outdated = dict(zip(finished, pool.map(compare, finished.values()), strict=True))
+    threads = 1 if media.is_table else THREADS
+    found = map_in_threads(compare, [*finished.values()], title="changed files", unit="shards", threads=threads)
+    outdated = dict(zip(finished, found, strict=True))
     has_checksums = bool(config.features.modalities) or media.lists_checksums
     is_small = has_checksums and bool(listed) and pc.count_distinct(manifest.table["uri"]).as_py() <= MAX_ENTRIES
     return ComparedMedia(

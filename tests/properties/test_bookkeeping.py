@@ -174,6 +174,18 @@ def test_an_uncompressed_track_is_what_one_pattern_finds(pieces):
     assert has_uncompressed_track(samples) == bool(re.search(UNCOMPRESSED, samples))
 
 
+@examples(12)
+@given(size=st.integers(0, 40_000) | st.integers(2**20 - 2, 2**20 + 2), seed=SEEDS)
+def test_a_digest_covers_the_size_three_samples_and_all_of_a_small_file(tmp_path_factory, size, seed):
+    folder, contents = tmp_path_factory.mktemp("digest"), np.random.default_rng(seed).bytes(size)
+    (folder / "a.mp4").write_bytes(contents)
+    samples = b"".join(contents[start : start + 2**14] for start in sorted({0, size // 2, max(0, size - 2**14)}))
+    expected = hashlib.blake2b(size.to_bytes(8) + samples, digest_size=8).hexdigest()
+    if 2**15 < size <= 2**20:
+        expected += f"+{hashlib.sha256(contents).hexdigest()[:16]}"
+    assert str(MediaRoot(url=str(folder)).digests(["a.mp4"])["a.mp4"]) == expected
+
+
 @examples(15)
 @given(seed=SEEDS)
 def test_links_lead_where_realpath_says(tmp_path_factory, seed):
