@@ -16,7 +16,7 @@ has the size of a clip, and what JPEG does to its flow (`benchmarks.speed.stored
 The table in docs/benchmarks.md is from nine videos of 240 to 360 px, cut to 10 s: the samples of MMAction2 (3), decord
 (1), Synchformer (3) and video_features (2). The other readers crop before they resize, as gblend does. A loader writes
 each window into shared memory, and the worker copies the batch once, into pinned memory. Of the time for a window
-from a disk, decoding takes three fifths, and converting colors, resizing and flipping a quarter.
+from a disk, decoding takes half, and converting colors, resizing and flipping a quarter.
 """
 
 import importlib.util

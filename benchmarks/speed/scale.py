@@ -10,7 +10,7 @@ and datasets lie in an S3 server on loopback, which adds latency and counts requ
 ``online`` with its probes. Memory is the peak of the largest process. The time in metrics is sampled by py-spy, which
 comes with Ray: it is that in `gblend.scoring`, which also combines the heads and fits the stack.
 
-Scoring takes 11 % of `train` for AudioSet, and may take 20 %.
+Scoring takes 8 % of `train` for AudioSet, and may take 20 %.
 """
 
 import argparse

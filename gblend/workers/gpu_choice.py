@@ -22,7 +22,7 @@ It is the usual number per GPU in video models."""
 
 MAX_LOADERS, LOADER_BYTES = 10, 2**30
 """Most loader processes per worker, and the memory of each.
-An H200 needs five loaders for H.264 (docs/clusters.md), and more for transforms."""
+An H200 needs four loaders for H.264 (docs/clusters.md), and more for transforms."""
 
 
 @dataclass(frozen=True, kw_only=True, slots=True)
