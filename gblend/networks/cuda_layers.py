@@ -13,7 +13,7 @@ CHANNEL_MULTIPLE = 16
 
 
 def has_faster_form(x: Tensor) -> bool:
-    """Whether a feature map gets these forms. In fp32, cuDNN has good kernels for the plain layers."""
+    """Whether a feature map gets these forms. They have been timed for training only in bf16."""
     return x.is_cuda and torch.is_autocast_enabled("cuda") and x.is_contiguous(memory_format=torch.channels_last_3d)
 
 

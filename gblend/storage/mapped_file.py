@@ -40,7 +40,7 @@ class KeptIndexes:
     """The indexes of a reader by path, which outlast the maps of their files.
 
     A shuffled epoch of a large dataset needs another file for nearly every window. Its maps cannot stay, because their
-    page tables would take 0.2 % of the dataset in each process. An index is a thousandth of its file.
+    page tables would take 0.2 % of the dataset in each process. An index is 500 times smaller than its file.
     """
 
     _of_process: ClassVar[WeakSet[MappedIndex]] = WeakSet()
