@@ -3,7 +3,8 @@
     python examples/epic_submission.py RUN/evaluation/test-10xcentre.clips.parquet ANNOTATIONS test.zip --sls-pt 5
 
 For val, which has labels, it prints the challenge's top-1 accuracies: overall, for unseen participants and for tail
-classes, and the overall top-5. Format and metrics are those of https://github.com/epic-kitchens/C1-Action-Recognition.
+classes, and the overall top-5. Given a comparison in place of the file, it prints them with a row for each method.
+Format and metrics are those of https://github.com/epic-kitchens/C1-Action-Recognition.
 
 A submission declares its supervision on the scale of https://github.com/epic-kitchens/SLS. The level of the training
 data follows from the run and its dataset. That of the pre-training is yours to give, because weights do not tell it.
@@ -22,13 +23,19 @@ import numpy as np
 import pandas as pd
 
 import gblend as gb
+from gblend.data.choose_window import Views
 from gblend.data.run_data import RunData, join_clips, load_run_data
+from gblend.methods import method_of_row
+from gblend.results.selection import select_scores
+from gblend.runs.evaluation_files import clip_scores_path, evaluation_path, read_evaluation
 from gblend.runs.finished_runs import read_run
-from gblend.runs.identity.dataset_location import find_dataset
+from gblend.runs.identity.dataset_location import find_dataset, is_dataset_of
 from gblend.runs.identity.leaks import seen_by
 from gblend.runs.identity.seen_clips import identify_stored_clips
 from gblend.runs.trained_network import stored_inputs
 from gblend.schemas.features import STORED_MODALITIES
+from gblend.storage.dataset_files import read_dataset_info
+from gblend.storage.paths import absolute
 
 TASKS = ("verb", "noun")
 
@@ -46,46 +53,55 @@ def official_segments(annotations: Path, table: str) -> set[str]:
     return set(pd.read_csv(annotations / f"EPIC_100_{table}.csv")["narration_id"])
 
 
-def open_data(run: gb.Run, annotations_file: str = "") -> RunData:
+def open_data(run: gb.Run, moved_to: str = "", annotations_file: str = "") -> RunData:
     """Open the dataset of a run, with its present annotations or with former ones."""
-    config = replace(run.config, annotations_file=annotations_file)
-    return load_run_data(find_dataset(run.path, read_run(run.path).config), config)
+    settings = read_run(run.path).config
+    has_moved = moved_to and is_dataset_of(run.path, settings, moved_to)
+    data = moved_to if has_moved else find_dataset(run.path, settings)
+    # No feature is read, so the statistics of a source run, which may be elsewhere too, do not matter.
+    return load_run_data(data, replace(run.config, annotations_file=annotations_file, standardized_by_source=()))
 
 
-def own_segments(run: gb.Run) -> set[str]:
+def evaluated_data(predictions: Path) -> str:
+    """Return the dataset that `gblend evaluate` has read for a file of predictions; empty if that is unknown."""
+    evaluation = predictions.with_name(predictions.name.replace(".clips.parquet", ".json"))
+    return read_evaluation(str(evaluation)).data if evaluation.suffix == ".json" and evaluation.exists() else ""
+
+
+def own_segments(run: gb.Run, moved_to: str) -> set[str]:
     """Return the ids of the segments that a run itself has trained on."""
     try:
-        data = open_data(run, run.config.annotations_file)
+        data = open_data(run, moved_to, run.config.annotations_file)
     except gb.InputError:  # `preprocess --on-change redo` deletes former annotations.
-        return recognized_segments(run)
+        return recognized_segments(run, moved_to)
     refitted = [clips for split, clips in data.splits.items() if split in run.config.blend.refit_splits]
     return set(join_clips([data.train, *refitted]).index.clip_ids)
 
 
-def recognized_segments(run: gb.Run) -> set[str]:
+def recognized_segments(run: gb.Run, moved_to: str) -> set[str]:
     """Return today's training segments and all others whose videos the run has seen, without those that it held out.
 
     A repaired video has other bytes, so the run's record of its files alone would declare too little.
     """
-    data = open_data(run)
+    data = open_data(run, moved_to)
     print(f"The dataset has changed since {run.path} was trained, so segments that joined train later count, too.")
-    seen = seen_by(run.path)[0]
+    seen = seen_by(run.path, data=moved_to)[0]
     clips = identify_stored_clips(join_clips([data.train, data.heldout, *data.splits.values()]), [seen])
     scored = [part for split, part in data.splits.items() if split not in run.config.blend.refit_splits]
     is_scored = np.isin(clips.clip_ids, list(join_clips(scored).index.clip_ids) if scored else [])
     return set(compress(clips.clip_ids, (~is_scored | seen.match(clips).same) & ~seen.was_held_out(clips)))
 
 
-def training_segments(run: gb.Run) -> set[str]:
+def training_segments(run: gb.Run, moved_to: str = "") -> set[str]:
     """Return the ids of the segments that a run or its source (``--init``) has trained on, without held-out ones."""
     config = run.config
-    segments = own_segments(run)
+    segments = own_segments(run, moved_to)
     if config.init:
         inputs = stored_inputs(config.init)
         if inputs is None:
             print(f"The source run {config.init} cannot be read, so it counts as pre-training on other data.")
         elif any(task.name in TASKS for task in inputs.by_key.values()):
-            segments |= training_segments(gb.load_run(config.init))
+            segments |= training_segments(gb.load_run(config.init), moved_to)
     return segments
 
 
@@ -165,28 +181,76 @@ def accuracies(clips: pd.DataFrame, annotations: Path, trained: set[str]) -> pd.
     return table.assign(segments=[subset["action"].count() for subset in subsets.values()])
 
 
-def main(predictions: Path, annotations: Path, out: Path | None = None, sls_pt: int | None = None) -> None:
+def read_predictions(predictions: Path, annotations: Path) -> tuple[pd.DataFrame, bool]:
+    """Return the predictions for all official segments of a split, and whether that is val."""
     columns = [f"{task}/{name}" for task in TASKS for name in ("label", "log_probs")]
     clips = pd.read_parquet(predictions, columns=["clip_id", *columns])
     is_val = bool(clips["verb/label"].notna().to_numpy().any())
     official = official_segments(annotations, "validation" if is_val else "test_timestamps")
     if missing := sorted(official - {*clips.dropna(subset="verb/log_probs")["clip_id"]}):
         sys.exit(f"{len(missing)} segments have no prediction, such as {missing[0]}; `gblend inspect` tells why")
-    clips = clips.loc[clips["clip_id"].isin(list(official))]
+    return clips.loc[clips["clip_id"].isin(list(official))], is_val
+
+
+def val_predictions(comparison: gb.Comparison, data: str) -> dict[str, Path]:
+    """Return the files of the runs by their directories, all with the windows that the comparison's table has."""
+    runs = [read_run(run.path) for run in comparison.runs if not method_of_row(run.method).is_ensemble]
+    windows = select_scores(runs, data=data).windows.get("val", Views())
+    files = {run.directory: Path(clip_scores_path(evaluation_path(run.directory, "val", windows))) for run in runs}
+    if not all(file.exists() for file in files.values()):
+        sys.exit(f"not all runs are evaluated on val; run `gblend evaluate --run {comparison.path} --split val` first")
+    return files
+
+
+def compare_methods(comparison: gb.Comparison, annotations: Path, data: str = "") -> pd.DataFrame:
+    """Return the challenge's accuracies on val with a row for each method, as means over its seeds."""
+    rows = []
+    for directory, file in val_predictions(comparison, data).items():
+        run = gb.load_run(directory)
+        clips, _ = read_predictions(file, annotations)
+        trained = training_segments(run, data or evaluated_data(file))
+        if leaked := trained.intersection(clips["clip_id"]):
+            print(f"{directory} has trained on {len(leaked)} of these segments, so its accuracies are too high.")
+        table = accuracies(clips, annotations, trained).drop(index="unseen by this run", columns="segments")
+        rows.append(table.stack().rename(run.method))
+    by_method = pd.DataFrame(rows).groupby(level=0, sort=False)
+    return by_method.mean().assign(runs=by_method.size())
+
+
+def main(
+    predictions: Path, annotations: Path, out: Path | None = None, sls_pt: int | None = None, data: str = ""
+) -> None:
+    data = absolute(data) if data else ""
+    if data:
+        read_dataset_info(data)  # A wrong path must not go unnoticed where the run finds its dataset itself.
+    if not predictions.is_dir():
+        score_or_submit(predictions, annotations, out, sls_pt, data)
+    elif out is not None or sls_pt is not None:
+        sys.exit(f"a submission is of one model; in place of {predictions}, name a file in a run's folder evaluation")
+    else:
+        print(
+            compare_methods(gb.load_comparison(predictions, data=data or None), annotations, data).round(4).to_string()
+        )
+
+
+def score_or_submit(predictions: Path, annotations: Path, out: Path | None, sls_pt: int | None, data: str) -> None:
+    """Print the accuracies of one run on val, and write its submission if ``out`` is given."""
+    clips, is_val = read_predictions(predictions, annotations)
     if predictions.absolute().parent.name != "evaluation":
         sys.exit(f"{predictions} must be in the folder evaluation of its run, which tells the training segments")
     run = gb.load_run(predictions.absolute().parents[1])
-    trained = training_segments(run)
+    moved_to = data or evaluated_data(predictions)
+    trained = training_segments(run, moved_to)
     if is_val:
         print(accuracies(clips, annotations, trained).round(4))
-        if leaked := trained & official:
+        if leaked := trained.intersection(clips["clip_id"]):
             print(f"The run has trained on {len(leaked)} of these segments, so the accuracies are too high.")
     elif out is None:
         sys.exit("test segments have no labels to score; name a zip file for the submission")
     if out is not None:
         train, val = official_segments(annotations, "train"), official_segments(annotations, "validation")
         supervision = {
-            "sls_pt": pretraining_level(run.config, open_data(run).modalities, sls_pt),
+            "sls_pt": pretraining_level(run.config, open_data(run, moved_to).modalities, sls_pt),
             "sls_tl": LABELLED_SEGMENTS,
             "sls_td": training_data_level(trained, train=train, val=val),
         }
@@ -198,10 +262,13 @@ def main(predictions: Path, annotations: Path, out: Path | None = None, sls_pt: 
 
 if __name__ == "__main__":
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
-    parser.add_argument("predictions", type=Path, help="a file that `gblend evaluate` has written into the run")
+    parser.add_argument(
+        "predictions", type=Path, help="a file that `gblend evaluate` has written into a run, or a comparison"
+    )
     parser.add_argument("annotations", type=Path, help="the folder with the official CSV files")
     parser.add_argument("out", type=Path, nargs="?", help="the zip file for the leaderboard")
     parser.add_argument("--sls-pt", type=int, choices=range(6), help=f"pre-training: {PRETRAINING_LEVELS}")
+    parser.add_argument("--data", default="", help="the dataset, if it has moved since `gblend evaluate`")
     try:
         main(**vars(parser.parse_args()))
     except (gb.InputError, FileNotFoundError) as error:

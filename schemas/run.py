@@ -3,7 +3,7 @@
     config.json      all settings of the run; written first, so that no run with other settings uses the directory
     data.json        where the dataset is now, and checksums of its contents (`gblend.runs.identity.dataset_location`)
     state/           checkpoints while the run is not finished (`gblend.runs.checkpoints`)
-    epochs/          models of checkpoints that were used before the end (`gblend.runs.last_checkpoint`)
+    epochs/          models of earlier epochs (`gblend.runs.epoch_models`)
     inputs.json      inputs and classes of the model (`gblend.data.run_dataset_info`)
     holdout.json     clip ids of V
     history.jsonl    losses of every head before training and after every epoch
@@ -288,6 +288,8 @@ class RunResult:
     """Number of parameters of the model, also frozen ones, or of all models of an ensemble. None up to 0.16.0."""
     unfinished: str = ""
     """For the model of a checkpoint, a sentence that names the run and the epoch. Empty for a finished run."""
+    is_kept_epoch: bool = False
+    """Whether ``keep_every`` has written this model, so that ``unfinished`` does not say whether its run has ended."""
 
     @property
     def primary(self) -> str:

@@ -17,7 +17,7 @@ from gblend.config.settings import flatten_settings
 from gblend.data.run_data import HOLDOUT_SPLIT, load_run_data, pinned, without_test
 from gblend.defaults import FINAL_SEEDS
 from gblend.errors import InputError
-from gblend.methods import Equal, Online
+from gblend.methods import Equal, Online, find_method
 from gblend.recipes import ChangedRecipe, Recipe, load_recipe, recipe_to_tune, stored_recipe
 from gblend.runs.exposure import is_mostly_trained
 from gblend.runs.identity.dataset_location import DatasetLocation
@@ -129,7 +129,7 @@ def check_request(
 ) -> CheckedRequest:
     """Raise `InputError` for arguments that no search can use. This writes nothing."""
     compute = resolve_compute(compute, request.data)
-    config = _changed_recipe(config, recipe, compute)
+    config = _changed_recipe(config, recipe, compute, init=request.init)
     unchanged = replace(config.recipe, init="")
     plain = resolve_settings(
         unchanged, data=request.data, out=request.out, compute=ComputeConfig(), checks_inputs=False
@@ -153,7 +153,9 @@ def check_request(
     return CheckedRequest(request=request, config=config, plain=plain.config, compute=compute)
 
 
-def _changed_recipe(config: Recipe, recipe: Recipe | None, compute: ComputeConfig) -> ChangedRecipe:
+def _changed_recipe(
+    config: Recipe, recipe: Recipe | None, compute: ComputeConfig, *, init: PathLike | None
+) -> ChangedRecipe:
     """Return a configuration as a recipe and the user's changes to it."""
     if isinstance(config, ChangedRecipe):
         return config
@@ -163,7 +165,10 @@ def _changed_recipe(config: Recipe, recipe: Recipe | None, compute: ComputeConfi
     changed = ChangedRecipe.between(recipe_to_tune(given) if recipe is None else load_recipe(recipe), given)
     if of_run := hardware_of_run(stored, compute):
         changes = {name: value for name, value in changed.changes.items() if name not in of_run}
-        return replace(changed, changes=changes, stored=stored)
+        changed = replace(changed, changes=changes, stored=stored)
+    if stored and init and (files := given.model.weight_files()):  # ``init`` replaces a recipe's files, and no user's.
+        changes = {name: value for name, value in changed.changes.items() if name not in files}
+        changed = ChangedRecipe(recipe=changed.recipe.with_settings(files), changes=changes, stored=stored)
     return changed
 
 
@@ -198,6 +203,8 @@ def prepare_search(checked: CheckedRequest, *, is_dry_run: bool) -> PreparedSear
     drawn = [each.output for each in points]
     warn_of_unused_in_search(settings, [(each.method, each.config(search.recipe)) for each in drawn], plan)
     warnings = search_warnings(search, options, points)
+    if request.retrain or any(find_method(each.method).estimates_weights for each in drawn):
+        warnings += plan.few_groups  # A dry run logs no other note of the plan.
     for warning in warnings:
         logger.warning(f"warning: {warning}")
     if len(points) < options.samples:
@@ -208,7 +215,7 @@ def prepare_search(checked: CheckedRequest, *, is_dry_run: bool) -> PreparedSear
         options=options,
         cost=search_cost(search, options, drawn),
         identity=identity | {name: notes for name, notes in ((LEAKS, plan.leaks), (WARNINGS, warnings)) if notes},
-        plan=plan,
+        plan=replace(plan, few_groups=()),
         leaks=_check_leaks(search),
         outdated=outdated,
         settings=settings,

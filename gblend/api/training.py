@@ -16,7 +16,7 @@ from gblend.api.settings.gpus import with_gpu_resources
 from gblend.api.settings.method_choice import method_to_fit, methods_to_compare
 from gblend.api.settings.resolve import Schedule, resolve_compute, resolve_settings, warn_of_late_changes
 from gblend.api.settings.training_clips import group_by_training_clips
-from gblend.api.settings.unused_warnings import warn_of_unused_settings
+from gblend.api.settings.unused_warnings import warn_of_unkept_epochs, warn_of_unused_settings
 from gblend.config import ComputeConfig, TrainConfig
 from gblend.config.data_basis import DataBasis
 from gblend.data.annotations import fold_column
@@ -165,6 +165,7 @@ def fit(
                 read_only=dry_run,
             )
         warn_of_unused_settings(resolved, [plan])
+        warn_of_unkept_epochs([plan], every=compute.keep_every)
         if not exists(f"{out}/{CONFIG_FILE}"):
             warn_of_late_changes(config, resolved.schedule, resolved.methods)
         if dry_run:
@@ -364,6 +365,7 @@ def train_comparison(
             raise InputError(f"no clip of val or test in {data} has a label to compare by; `gblend train` needs none")
         row = find_baseline(baseline, [run.spec.method for plan in plans for run in plan.runs])
         warn_of_unused_settings(resolved, plans)
+        warn_of_unkept_epochs(plans, every=compute.keep_every)
         if not run_names(out):
             warn_of_late_changes(config, resolved.schedule, resolved.methods)
         logger.info(f"comparing {_planned(plans, names, seeds=seeds, folds=folds)}")

@@ -27,6 +27,9 @@ class BlendConfig:
     holdout_share: float = field(default=0.2, metadata=roles(Role.CLIPS | Role.HOLDOUT))
     """Share of the training clips that form the holdout set. No run trains on them, whatever its method.
     With 0, runs train on all training clips, and the holdout set is val. Without val, see ``train_on``."""
+    holdout_by: Literal["group", "video"] = field(default="group", metadata=roles(Role.CLIPS | Role.HOLDOUT))
+    """What is held out whole, and what the bootstrap of an estimate resamples: the ``group`` of the manifest, or a
+    ``video``, which is a source file or a folder of frames. Choose what val does not share with train."""
     train_on: Literal["auto", "rest", "all"] = field(default="auto", metadata=roles(Role.SOLVER))
     """Training clips if ``holdout_share`` is 0 and there is no val: ``all``, or the ``rest`` after holding out 0.2.
     ``train`` and ``compare`` take the rest if a method needs holdout clips; otherwise, their ``auto`` is ``all``."""

@@ -67,6 +67,9 @@ class ComputeConfig:
     """Save a run after this many optimizer steps, including steps of probes and of the refitted head.
     A run is also saved after every epoch. With 0, it is saved only then.
     None: every 200 steps, but saves of over a second become rarer, so that they take about a twentieth of the time."""
+    keep_every: int | None = None
+    """Keep the model of every Nth epoch in ``RUN/epochs/EPOCH``, which ``evaluate``, ``predict`` and ``init`` take.
+    Probes keep none, and a search refuses it. None: a finished run has only its final model."""
     compile: Literal["none", "inductor"] = "none"
     """``inductor`` compiles the encoders with `torch.compile` before training, which takes minutes.
     The dry run of a long job on GPUs measures what that saves, unless this flag is given."""
@@ -90,7 +93,7 @@ class ComputeConfig:
     The results are the same."""
 
     def __post_init__(self) -> None:
-        for name in ("gpus", "workers", "min_workers", "parallel_runs", "log_every"):
+        for name in ("gpus", "workers", "min_workers", "parallel_runs", "log_every", "keep_every"):
             number = getattr(self, name)
             require(number is None or number >= 1, name, "at least 1", number)
         if self.workers is not None and self.min_workers is not None:

@@ -19,6 +19,7 @@
     11  an untrained head that is far worse than guessing starts its estimate from guessing; ``paper-r3d50`` has precise
         BatchNorm
     12  ``stack`` predicts in place of a fused head that estimates have hardly trained
+    13  ``epic-csn152`` holds out videos
 
 When a default changes what is trained, raise `VERSION` and add the former value to `former_defaults`. An automatic
 rule gets a row in `gblend.config.automatic_rules` instead.
@@ -35,11 +36,12 @@ from gblend.config.train_config import TrainConfig
 from gblend.errors import InputError
 from gblend.storage.urls import without_signatures
 
-VERSION = 12
+VERSION = 13
 
 VERSION_KEY = "settings_version"
 
 MULTI_LABEL_LOSS, HOLDOUT_LIMIT = "loss.multi_label", "blend.holdout_max_clips"
+HOLDOUT_BY = "blend.holdout_by"
 RIVALS = "blend.rivals"
 PRECISE_BN = "precise_bn_iters"
 
@@ -246,6 +248,8 @@ def former_defaults(version: int, *, recipe: str, has_multi_label: bool) -> dict
         former[POOLING] = "auto"
     if version < 11 and recipe == "paper-r3d50":
         former[PRECISE_BN] = 0
+    if version < 13 and recipe == "epic-csn152":
+        former[HOLDOUT_BY] = "group"
     return former | former_rules(version) | former_model(version, recipe=recipe)
 
 

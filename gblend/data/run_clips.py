@@ -96,7 +96,7 @@ def open_run_clips(source: RunSource, config: TrainConfig, *, features: Sequence
     """Choose the clips of a run, unless another process has. Without ``features``, those of the source are hashed."""
     blend, features = config.blend, features or [source.info.features]
     decisive = [source.info.annotations, config.modalities, config.missing, config.fold, blend.probe_fraction]
-    decisive += [blend.holdout_share, blend.holdout_seed, blend.holdout_max_clips, blend.train_on]
+    decisive += [blend.holdout_share, blend.holdout_by, blend.holdout_seed, blend.holdout_max_clips, blend.train_on]
     decisive += [config.base_recipe, source.basis.to_json(), [each.to_json() for each in features]]
     choose = partial(_choose_clips, source, config, features)
     clips = RunClips.from_arrow(source.memory.buffer(f"run clips {json.dumps(decisive)}", lambda: choose().to_arrow()))
@@ -135,7 +135,8 @@ def _choose_clips(source: RunSource, config: TrainConfig, features: Sequence[Fea
         limit, is_heldout = blend.holdout_limit(len(pool)), choose_heldout(pool, blend)
         train, heldout = pool if trains_on_heldout else pool.take(~is_heldout), pool.take(is_heldout)
     require_labels({"training": train, "holdout": heldout, **scored}, tasks)
-    probe_part = candidates = choose_probe_clips(train, blend.probe_fraction, seed=blend.holdout_seed)
+    units = by_holdout_unit(train, blend)
+    probe_part = candidates = choose_probe_clips(units, blend.probe_fraction, seed=blend.holdout_seed)
     if limit:
         candidates = probe_part[sample_groups(np.arange(len(probe_part)), CANDIDATES * limit, seed=blend.holdout_seed)]
     train_slice = candidates[choose_train_eval_positions(train.take(candidates), len(heldout), seed=blend.holdout_seed)]
@@ -179,8 +180,14 @@ def _choose_clips(source: RunSource, config: TrainConfig, features: Sequence[Fea
     )
 
 
+def by_holdout_unit(index: ClipIndex, blend: BlendConfig) -> ClipIndex:
+    """Return an index whose groups are what ``blend.holdout_by`` names."""
+    return replace(index, groups=index.uris) if blend.holdout_by == "video" else index
+
+
 def choose_heldout(pool: ClipIndex, blend: BlendConfig) -> Bool[np.ndarray, " clips"]:
     """Return the mask of V among the clips of the training split."""
+    pool = by_holdout_unit(pool, blend)
     limit, seed = blend.holdout_limit(len(pool)), blend.holdout_seed
     groups, is_heldout = pool.groups.codes(), np.zeros(len(pool), bool)
     if not limit or not groups.any():

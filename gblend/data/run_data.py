@@ -12,7 +12,7 @@ from gblend.config.data_basis import DataBasis
 from gblend.data.clip_index import ClipIndex
 from gblend.data.fingerprints import ClipsIdentity, classes_fingerprint
 from gblend.data.inputs import require_size, window_spec
-from gblend.data.run_clips import open_run_clips
+from gblend.data.run_clips import by_holdout_unit, open_run_clips
 from gblend.data.run_dataset_info import RunDatasetInfo
 from gblend.data.run_source import open_source
 from gblend.data.sampler import ClipWeights, balanced_weights
@@ -54,7 +54,7 @@ class RunData:
     heldout_ids: tuple[str, ...] = ()
     """Ids of the clips in V."""
     groups: Mapping[str, Sequence[str]] = field(default_factory=dict)
-    """Group of each clip of V (``heldout``) and of T' (``train``). Clips of a group depend on each other."""
+    """Group or video (``blend.holdout_by``) of each clip of V (``heldout``) and of T' (``train``)."""
     fingerprint: str = ""
     """Hash of clip ids, groups, labels and feature specs. It differs if the data differ."""
     checksums: Mapping[str, str] = field(default_factory=dict)
@@ -135,7 +135,7 @@ def load_run_data(
     }
     if feeding is not None:
         feed_from_loader(datasets, feeding)
-    train, heldout = clips.indexes["train"], clips.indexes["heldout"]
+    train, heldout = (by_holdout_unit(clips.indexes[name], config.blend) for name in ("train", "heldout"))
     return RunData(
         train=datasets.pop("train"),
         train_slice=clips.train_slice,

@@ -100,7 +100,7 @@ class TrainingEstimate:
     gpus: float = 0.0
     """Their GPUs."""
     checkpoint_bytes: int = 0
-    """Peak of the storage for the trained models, and for the checkpoints of the runs under way."""
+    """Peak of the storage for the trained models, their kept epochs, and the checkpoints of the runs under way."""
     notes: tuple[str, ...] = ()
     """What was measured, and which flags lift a limit."""
     compiled: CompiledEstimate | None = None

@@ -212,7 +212,10 @@ def _add_up(job: _DryRun) -> TrainingEstimate:
     tried = {task.directory: job.results[task.title].short_run_s for task in job.tasks}
     start_up_s = max(0.0, job.elapsed_s - job_s(tried, needs, workers=job.parallel_runs))
     results = [job.results[method] for method in rows]
-    model_bytes = sum(job.results[run.spec.method].model_bytes for _, run in runs.values())
+    model_bytes = sum(
+        job.results[run.spec.method].model_bytes * (1 + plan.kept_epochs(run, every=compute.keep_every))
+        for plan, run in runs.values()
+    )
     workers = job.parallel_runs * max(plan.workers for plan in plans)
     return TrainingEstimate(
         methods=tuple(

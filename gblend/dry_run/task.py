@@ -123,7 +123,7 @@ class DryRunTask(TrainRun):
         if isinstance(method, Linear):
             clips = SOLVER_CLIPS
         sample = sample_data(real.data, steps=steps, train_clips=clips, reading=reading)
-        short = replace(real, data=sample, logs_scores=False, compute=replace(real.compute, log=()))
+        short = replace(real, data=sample, logs_scores=False, compute=replace(real.compute, log=(), keep_every=None))
         timer = StepTimer(every=sys.maxsize, micro_batches=config.micro_batches, loaders=loaders)
         runner = ShortRunner(**vars(short), clips=len(real.data.train), timer=timer)
         start_reading(runner.data, reading)

@@ -102,6 +102,7 @@ def epic_csn152() -> TrainConfig:
         "optim.weight_decay": 2e-4,
         "optim.warmup_epochs": 1.0,
         "optim.milestones": (20, 25),
+        "blend.holdout_by": "video",  # Val has other videos, but 89 % of it is from participants of train.
         "blend.fixed_weights": (0.247, 0.524, 0.229, 0.460, 0.175, 0.364),  # Of the verb, then of the noun.
     }
     return _paper_variant("epic-csn152", settings)

@@ -7,12 +7,13 @@ from dataclasses import asdict
 from functools import partial
 from typing import Any
 
-from gblend.config import ComputeConfig, TrainConfig
+from gblend.config import BlendConfig, ComputeConfig, TrainConfig
 from gblend.config.automatic_rules import RULES_WITHOUT_FLAG, idle_rules
 from gblend.config.settings import changed_settings, parse_change, to_flags, with_defaults, with_settings
 from gblend.config.train_config import Auto
 from gblend.config.versions import BASE_RECIPE, RIVALS, VERSION_KEY, former_rules, names_fused, version_of
 from gblend.data.clip_index import resolve_modalities
+from gblend.data.run_clips import by_holdout_unit
 from gblend.data.split import open_split, strata
 from gblend.errors import InputError, StoreError
 from gblend.estimation.estimate_weights import MIN_CLIPS
@@ -241,7 +242,8 @@ def final_settings(run: FinishedRun, data: str) -> dict[str, Any]:
         clips, limit = len(index), blend["holdout_max_clips"] or math.inf
         before, after = (min(limit, each * clips) for each in (blend["holdout_share"], share))
         if before - after >= MIN_FURTHER_CLIPS * (clips - before):
-            hold_out(strata(index), index.groups, share, seed=blend["holdout_seed"])
+            units = by_holdout_unit(index, BlendConfig(holdout_by=blend["holdout_by"])).groups
+            hold_out(strata(index), units, share, seed=blend["holdout_seed"])
             settings["blend"] = {**blend, "holdout_share": share}
     except (ValueError, OSError):  # The dataset is not there, or has no groups that are small enough.
         pass

@@ -1,15 +1,10 @@
 """The model in the last checkpoint of a stopped or running run, as a run directory that every job can read.
 
-The model is written to ``RUN/epochs/EPOCH``, and nothing else in ``RUN`` changes. Its evaluations and the runs that
-start from it name that directory, so they are never mistaken for those of the finished run. The model is not evaluated
-on any clip, which would take hours on a CPU. So its best head follows from the last measurement of the run, and its
-stack has equal weights.
-
-These models outlast the run: another job may be reading one, and its checkpoint is gone, so it cannot be made again.
-Only those that have diverged are deleted when the run is tried again (`gblend.runs.divergence`).
+The model is written to ``RUN/epochs`` (`gblend.runs.epoch_models`), and nothing else in ``RUN`` changes.
 """
 
 import atexit
+import logging
 import shutil
 import tempfile
 from contextlib import closing
@@ -24,22 +19,22 @@ from gblend.data.run_data import load_run_data
 from gblend.errors import InputError, StoreError
 from gblend.methods import RunSpec, find_method, needed_runs
 from gblend.runs.checkpoints import CheckpointManager, saved_position
+from gblend.runs.epoch_models import describe_epoch, epoch_directory, set_aside, write_epoch
 from gblend.runs.identity.begun_basis import find_basis
-from gblend.runs.identity.dataset_location import DatasetLocation, find_dataset, is_dataset_of, write_location
+from gblend.runs.identity.dataset_location import DatasetLocation, find_dataset, is_dataset_of
 from gblend.runs.identity.leaks import seen_by_sources
-from gblend.runs.identity.run_files import identifying_settings
+from gblend.runs.identity.run_files import identifying_settings, read_result
 from gblend.runs.make_trainer import RunSetup, make_trainer
-from gblend.runs.run_output import describe_run, write_run
 from gblend.runs.source_copy import find_source_copy
 from gblend.runs.trained_network import network_config
-from gblend.runs.trainer import Trainer
 from gblend.runs.upgrades import state_to_resume
-from gblend.schemas.heads import task_key_of
-from gblend.schemas.run import CONFIG_FILE, EPOCHS_DIRECTORY, RESULT_FILE, STATE_DIRECTORY, PredictionScores, RunResult
+from gblend.schemas.run import CONFIG_FILE, RESULT_FILE, STATE_DIRECTORY
 from gblend.storage.dataset_files import read_dataset_info
 from gblend.storage.documents import read_object, write_json
 from gblend.storage.files import exists
 from gblend.storage.outputs import require_writable_file
+
+logger = logging.getLogger(__name__)
 
 
 def is_unfinished(directory: str) -> bool:
@@ -69,8 +64,11 @@ def last_checkpoint(directory: str, *, data: str = "", lasting: bool = False) ->
             "copy the whole directory"
         )
     epoch, step = state["lesson.position"]
-    out = f"{directory}/{EPOCHS_DIRECTORY}/{epoch}{f'+{step}' * bool(step)}"
-    if exists(f"{out}/{RESULT_FILE}") and read_object(f"{out}/{CONFIG_FILE}") == settings:
+    out = epoch_directory(directory, (epoch, step))
+    stored = read_object(f"{out}/{CONFIG_FILE}") if exists(f"{out}/{RESULT_FILE}") else None
+    if stored is not None and read_result(f"{out}/{RESULT_FILE}").is_kept_epoch:
+        logger.warning(f"note: {directory} has not finished, so this uses the model of its last checkpoint, {out}")
+    if stored == settings:
         return out
     path = _dataset_of(directory, settings, data)
     run = _setup(directory, settings, spec, path=path)
@@ -85,9 +83,16 @@ def last_checkpoint(directory: str, *, data: str = "", lasting: bool = False) ->
             ) from None
         out = tempfile.mkdtemp(prefix="gblend-epoch-")
         atexit.register(shutil.rmtree, out, ignore_errors=True)
-    write_json(f"{out}/{CONFIG_FILE}", settings)
-    write_location(out, DatasetLocation.of(path, run.data))
-    write_run(out, run, trainer, None, _unfinished_result(run, trainer))
+        stored = None
+    if stored is not None and identifying_settings(stored) == identifying_settings(settings):
+        write_json(f"{out}/{CONFIG_FILE}", settings)  # The run has resumed with another predictor or metric.
+        return out
+    if stored is not None:  # Earlier releases left the models of a run with other settings in place.
+        set_aside(directory, [(epoch, step)])
+    position = replace(trainer.train_state, epoch=trainer.final_epoch).progress_text(0, trainer.config.epochs)
+    note = f"{directory} has not finished: this is its model after {position}"
+    result = describe_epoch(run, trainer, trainer.final_model, note=note)
+    write_epoch(out, run, DatasetLocation.of(path, run.data), trainer.final_model, result)
     return out
 
 
@@ -130,23 +135,3 @@ def _setup(directory: str, settings: Settings, spec: RunSpec, *, path: str) -> R
     return RunSetup(
         spec=spec, directory=directory, data=data, requested=config, stored=settings, needed=needed, sources=sources
     )
-
-
-def _unfinished_result(run: RunSetup, trainer: Trainer) -> RunResult:
-    has_stack = len(trainer.final_model.branches) > 1
-    position = replace(trainer.train_state, epoch=trainer.final_epoch).progress_text(0, trainer.config.epochs)
-    note = f"{run.directory} has not finished: this is its model after {position}"
-    note += ", and its stack has equal weights." if has_stack else "."
-    predictions = _unfitted_predictors(trainer) if has_stack else None
-    return replace(describe_run(run, trainer), predictions=predictions, workers=trainer.workers[0], unfinished=note)
-
-
-def _unfitted_predictors(trainer: Trainer) -> PredictionScores:
-    heads, scores, keys = trainer.final_model.head_names, trainer.history[-1].heldout, [*trainer.data.tasks]
-    ranking = sorted(
-        (head for head in heads if head not in trainer.untrained_heads),
-        key=lambda head: (keys.index(task_key_of(head)), -scores[head].value, scores[head].loss_nats),
-    )
-    tasks = [*map(task_key_of, ranking)]
-    weights = {head: 1 / tasks.count(task_key_of(head)) if head in ranking else 0.0 for head in heads}
-    return PredictionScores(scores={}, ranking=tuple(ranking), stack_weights=weights, stack_clips=0)

@@ -98,6 +98,7 @@ class TrainerParts(TypedDict, total=False):
     step_monitor: StepMonitor
     submit_probes: SubmitProbes | None
     after_epoch: Callable[[Trainer], object] | None
+    keep_epoch: Callable[[Trainer], object] | None
     environments: list[dict[str, str]]
 
 

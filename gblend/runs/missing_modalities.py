@@ -80,6 +80,10 @@ class StandInRule:
         """Choose for the current parameters. This takes one pass over the holdout clips for each candidate."""
         if self.is_measured(untrained):
             return tuple(filter(self._is_better_without, self.candidates))
+        return self.choose_without_measuring(untrained)
+
+    def choose_without_measuring(self, untrained: Collection[str]) -> tuple[str, ...]:
+        """Choose by the setting alone. Unlike the other methods, one worker may call this."""
         return self.candidates if self.setting == "always" and self.model.can_stand_in(untrained) else ()
 
     def choose_for_dataset(self, untrained: Collection[str]) -> tuple[str, ...]:

@@ -27,6 +27,8 @@ from gblend.methods.planning import needing_holdout
 from gblend.runs.checked_network import check_network, run_facts
 from gblend.runs.checkpoints import delete_checkpoints, require_workers, saved_by
 from gblend.runs.divergence import can_try_again
+from gblend.runs.epoch_models import can_keep_epochs
+from gblend.runs.few_groups import few_groups_notes
 from gblend.runs.identity.dataset_location import DatasetLocation, read_location, write_location
 from gblend.runs.identity.leaks import seen_by, training_leaks
 from gblend.runs.identity.run_files import (
@@ -60,6 +62,8 @@ class PlannedRun:
     """Run directory. On several nodes, it must be on shared storage."""
     needed: dict[str, str] = field(default_factory=dict)
     """Directories of the runs that this run builds on, by branch (`gblend.methods.needed_runs`)."""
+    is_probe: bool = False
+    """Whether the run is only there because others build on it."""
     is_finished: bool = False
     """Whether the run had finished before the plan was made."""
     is_tried_again: bool = False
@@ -99,6 +103,8 @@ class Plan:
     """The subset of ``notes`` that counts clips that a source run has trained on."""
     audio_notes: Mapping[str, tuple[str, ...]] = field(default_factory=dict)
     """The subset of ``notes`` on unread audio, by method, so that workers need not count the clips again."""
+    few_groups: tuple[str, ...] = ()
+    """The note on a holdout set of few groups, if a run estimates loss weights on it."""
     start: str = ""
     """A log line on the parts that the runs load from ``config.init``."""
     label: str = ""
@@ -125,6 +131,13 @@ class Plan:
     def branch_epochs(self) -> float:
         """Branch epochs of all unfinished runs."""
         return sum(run.branch_epochs for run in self.unfinished)
+
+    def kept_epochs(self, run: PlannedRun, *, every: int | None) -> int:
+        """Return how many models of earlier epochs a run keeps at most with ``keep_every``."""
+        method = find_method(run.spec.method)
+        if not every or run.is_probe or not can_keep_epochs(method):
+            return 0
+        return method.configure(with_own_settings(run.spec.method, self.config)).epochs // every
 
     def shown_method(self, method: str) -> str:
         """Return the name of a method in messages."""
@@ -180,6 +193,7 @@ def make_plan(
     )
     tried_again = [run.directory for run in runs if run.is_tried_again]
     runs = [_after_divergence(run, tried_again, read_only=read_only) for run in runs]
+    runs = [replace(run, is_probe=run.spec.method not in (*methods, *later_methods)) for run in runs]
     compute = _with_workers_so_far(compute, runs)
     # Dividing one epoch into batches shows whether there are enough clips for every worker.
     sizes = {(each.batch_size, each.micro_batches) for each in configs.values()}
@@ -219,6 +233,7 @@ def make_plan(
     audio_notes = {name: long_audio_notes(name, config.input, loaded) for name in dict.fromkeys(unfinished)}
     unread = dict.fromkeys(note for notes in audio_notes.values() for note in notes)
     of_flow = dict.fromkeys(note for network in networks for note in network.flow_notes)
+    is_estimating = any(find_method(name).estimates_weights for name in unfinished)
     return Plan(
         data=data,
         config=pinned(config, loaded),
@@ -232,6 +247,7 @@ def make_plan(
         notes=(*loaded.notes, *padding, *unread, *repeats, *mirrored, *of_flow, *leaks),
         leaks=tuple(leaks),
         audio_notes=audio_notes,
+        few_groups=tuple(few_groups_notes(loaded, config.blend)) if is_estimating else (),
         start=start,
         group=group,
         clips=ClipCounts.of(loaded),

@@ -8,6 +8,7 @@ from gblend.data.run_data import HOLDOUT_SPLIT
 from gblend.data.split import untrained_classes
 from gblend.networks import distributed
 from gblend.networks.checkpoint import save_checkpoint
+from gblend.networks.model import BlendModel
 from gblend.runs.divergence import divergence_note
 from gblend.runs.exposure import count_trained
 from gblend.runs.identity.leaks import SplitLeaks, training_leaks
@@ -29,20 +30,20 @@ from gblend.storage.documents import to_json, write_json
 from gblend.training.snapshots import save_snapshots
 
 
-def describe_run(run: RunSetup, trainer: Trainer | None) -> RunResult:
-    """Return the part of a result that describes the model and its clips."""
+def describe_run(run: RunSetup, trainer: Trainer | None, model: BlendModel | None) -> RunResult:
+    """Return the part of a result that describes a model of the trainer, and its clips."""
     data = run.data
     untrained = untrained_classes(data.tasks, data.class_counts or {})
     return RunResult(
         method=run.spec.method,
         seed=run.spec.seed,
         fold=run.requested.fold,
-        heads=trainer.final_model.head_names if trainer else head_names(data.tasks, (MEAN,)),
+        heads=head_names(data.tasks, (MEAN,)) if model is None else model.head_names,
         epochs=trainer.train_state.epoch if trainer else max(other.epochs for other in _needed_results(run)),
         kept_epoch=trainer.kept_epoch if trainer else None,
         branch_epochs=trainer.branch_epochs if trainer else 0.0,
         needed_modalities=trainer.needed_modalities if trainer else (),
-        stand_in_without=trainer.final_model.stand_in_without if trainer else (),
+        stand_in_without=() if model is None else model.stand_in_without,
         train_clips=len(data.train) + sum(len(data.splits[name]) for name in run.refitted_splits),
         heldout_clips=0 if data.trains_on_heldout else len(data.heldout),
         excluded_clips=dict(data.excluded or {}),
@@ -50,7 +51,7 @@ def describe_run(run: RunSetup, trainer: Trainer | None) -> RunResult:
         untrained_class_names=untrained,
         workers=distributed.world_size(),
         notes=(*data.notes, *mirrored_class_notes(run.spec.method, run.requested, data)),
-        parameters=_count_parameters(run, trainer),
+        parameters=_count_parameters(run, model),
         scores={},
         borrowed_epochs=0.0,
         train_samples=0,
@@ -60,7 +61,7 @@ def describe_run(run: RunSetup, trainer: Trainer | None) -> RunResult:
 
 def finished_result(run: RunSetup, trainer: Trainer | None, scores: RunScores) -> RunResult:
     """Return `describe_run` with the scores, the cost and the notes of a run that has ended."""
-    result = describe_run(run, trainer)
+    result = describe_run(run, trainer, trainer.final_model if trainer else None)
     leaks = training_leaks(run.sources, run.scored_data, own=run.seen)
     notes = [*leaks.notes]
     planned = run.data.audio_notes.get(run.spec.method)
@@ -113,28 +114,33 @@ def _exposure(result: RunResult, scores: RunScores, leaks: SplitLeaks) -> dict[s
     return exposure
 
 
-def write_run(out: str, run: RunSetup, trainer: Trainer | None, scores: RunScores | None, result: RunResult) -> None:
-    """Write all files but settings and records. ``result.json`` comes last, and marks the directory as complete."""
+def write_run(run: RunSetup, trainer: Trainer | None, scores: RunScores, result: RunResult) -> None:
+    """Write all files of a finished run but settings and records."""
+    out = run.directory
+    by_task = {key: {split: tasks[key] for split, tasks in scores.outputs.items()} for key in run.data.tasks}
+    save_outputs(f"{out}/{files.OUTPUTS_FILE}", by_task)
+    if trainer is not None and trainer.method.is_probe:
+        save_snapshots(f"{out}/{files.LOSSES_FILE}", trainer.snapshots)
+    if trainer is not None and trainer.refitted is not None:
+        save_checkpoint(trainer.refitted.heads[FUSED], f"{out}/{files.REFIT_FILE}")
+    write_model(out, run, trainer.final_model if trainer else None, result)
+
+
+def write_model(out: str, run: RunSetup, model: BlendModel | None, result: RunResult) -> None:
+    """Write a model and what describes its clips. ``result.json`` comes last, and marks the directory as complete."""
     data = run.data
     write_json(f"{out}/{files.HOLDOUT_FILE}", [] if data.trains_on_heldout else list(data.heldout_ids))
     if data.inputs is not None:
         write_json(f"{out}/{files.INPUTS_FILE}", data.inputs.to_json())
-    if scores is not None:
-        by_task = {key: {split: tasks[key] for split, tasks in scores.outputs.items()} for key in data.tasks}
-        save_outputs(f"{out}/{files.OUTPUTS_FILE}", by_task)
-    if trainer is not None:
+    if model is not None:
         write_seen(f"{out}/{files.SEEN_FILE}", [run.seen, *run.sources])
-        if trainer.method.is_probe and not result.unfinished:
-            save_snapshots(f"{out}/{files.LOSSES_FILE}", trainer.snapshots)
-        save_checkpoint(trainer.final_model, f"{out}/{files.CHECKPOINT_FILE}")
-        if trainer.refitted is not None:
-            save_checkpoint(trainer.refitted.heads[FUSED], f"{out}/{files.REFIT_FILE}")
+        save_checkpoint(model, f"{out}/{files.CHECKPOINT_FILE}")
     write_json(f"{out}/{files.RESULT_FILE}", to_json(result))
 
 
-def _count_parameters(run: RunSetup, trainer: Trainer | None) -> int | None:
-    if trainer is not None:
-        return sum(each.numel() for each in trainer.final_model.parameters())
+def _count_parameters(run: RunSetup, model: BlendModel | None) -> int | None:
+    if model is not None:
+        return sum(each.numel() for each in model.parameters())
     counts = [member.parameters for member in _needed_results(run)]
     return None if None in counts else sum(filter(None, counts))
 

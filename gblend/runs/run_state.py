@@ -109,7 +109,7 @@ class RunState:
     def needed_modalities(self) -> tuple[str, ...]:
         """The modalities that the fused head of `final_model` has not learned to do without."""
         rule = self.measured.stand_in
-        return self.final_model.stand_in_without if rule.is_measured(self.untrained_heads) else rule.candidates
+        return self.measured.model.stand_in_without if rule.is_measured(self.untrained_heads) else rule.candidates
 
     @property
     def final_epoch(self) -> int:

@@ -36,6 +36,7 @@ from gblend.runs.divergence import (
     return_to_last_finite,
 )
 from gblend.runs.environment import describe_environments
+from gblend.runs.epoch_models import can_keep_epochs, keep_epoch, set_aside, stored_positions
 from gblend.runs.gpu_memory import using_gpu_memory
 from gblend.runs.identity.dataset_location import DatasetLocation, write_location
 from gblend.runs.identity.leaks import seen_by_sources
@@ -59,7 +60,7 @@ from gblend.runs.trainer import Trainer
 from gblend.runs.upgrades import state_to_resume
 from gblend.schemas.run import CONFIG_FILE, EPOCHS_DIRECTORY, STATE_DIRECTORY, RunResult, run_result
 from gblend.storage.documents import write_json
-from gblend.storage.files import Store, list_directory
+from gblend.storage.files import Store
 from gblend.training.mixed_precision import slow_bf16_warning
 
 logger = logging.getLogger(__name__)
@@ -107,7 +108,9 @@ class Runner:
         if self.data.inputs is not None:
             self.data = replace(self.data, inputs=self.data.inputs.with_encoders(self.data_path).with_averaging())
 
-    def run(self, spec: RunSpec, directory: str, needed: Mapping[str, str] | None = None) -> RunResult:
+    def run(
+        self, spec: RunSpec, directory: str, needed: Mapping[str, str] | None = None, *, is_probe: bool = False
+    ) -> RunResult:
         """Train one run and write its directory. A finished run is read back, and a stopped one is resumed.
 
         Args:
@@ -115,6 +118,7 @@ class Runner:
             directory: Run directory.
             needed: Directories of the finished runs that the method builds on, by branch
                 (`gblend.methods.needed_runs`).
+            is_probe: Whether the run is only trained for others to build on, so that it keeps no epochs.
 
         Raises:
             InputError: The directory holds a run with other settings. Or it holds a stopped run that another number of
@@ -122,6 +126,8 @@ class Runner:
         """
         own = copy.copy(self)
         own.config = with_own_settings(spec.method, self.config)
+        if is_probe or not can_keep_epochs(find_method(spec.method)):
+            own.compute = replace(self.compute, keep_every=None)
         clips = len(self.data.train)
         with (
             redirect_log(self.say),
@@ -222,8 +228,9 @@ class Runner:
         log.replace_later()  # The services may have the result of an attempt that diverged, or was built on one.
         log.write(result)  # Before the run counts as finished, because nothing opens its log after that.
         with phase("writing the run"):
-            write_run(run.directory, run, trainer, scores, result)
-        if used := list_directory(epochs := f"{run.directory}/{EPOCHS_DIRECTORY}"):
+            write_run(run, trainer, scores, result)
+        if used := stored_positions(run.directory):
+            epochs = f"{run.directory}/{EPOCHS_DIRECTORY}"
             logger.info(f"{epochs} keeps the models of {len(used)} checkpoints; delete those that you do not need")
         return result
 
@@ -231,8 +238,12 @@ class Runner:
         """Train from the newest checkpoint, or from the start."""
         title = self._title(run.spec)
         resumed = state_to_resume(saved, find_method(run.spec.method), title=title)
-        recorder = None
+        recorder = keep = None
         if distributed.rank() == 0:
+            reached = tuple(resumed["lesson.position"]) if resumed else ()
+            set_aside(run.directory, [position for position in stored_positions(run.directory) if position > reached])
+            if every := self.compute.keep_every:
+                keep = partial(keep_epoch, run, DatasetLocation.of(self.data_path, self.data), every=every)
             log.objectives = self.objectives if self.after_epoch else None
             done = read_records(resumed).steps if resumed else 0
             steps = StepLog(run.directory, steps=done, trackers=log, compute=self.compute, title=title)
@@ -247,6 +258,7 @@ class Runner:
             recorder=recorder,
             submit_probes=self.elsewhere,
             after_epoch=self.after_epoch,
+            keep_epoch=keep,
             environments=describe_environments(self.device),
         )
         with closing(self._make_trainer(run, parts)) as trainer:

@@ -65,6 +65,8 @@ class Trainer(RunState):
     """Starts ``spread`` probes on other workers; on worker 0 only."""
     after_epoch: Callable[["Trainer"], object] | None = None
     """Called with this trainer on every worker, when the end of an epoch is saved and when a run resumes from there."""
+    keep_epoch: Callable[["Trainer"], object] | None = None
+    """Called before ``after_epoch``, while the model is still that of the epoch; on worker 0 only."""
     step_monitor: InitVar[StepMonitor | None] = None
     """Replaces the usual `monitor`."""
 
@@ -253,6 +255,9 @@ class Trainer(RunState):
             self.saver.save_if_worthwhile(self)
 
     def _call_after_epoch(self) -> None:
+        if self.keep_epoch is not None:
+            with self.monitor.timing("checkpoints"):
+                self.keep_epoch(self)
         if self.is_trained and self.selection.rule != "best":
             self._return_to_kept_epoch()  # The objective of a trial is the score of the model that it stores.
         if self.after_epoch is not None:

@@ -13,7 +13,8 @@ from gblend.config import ComputeConfig, TrainConfig
 from gblend.config.data_basis import DataBasis
 from gblend.config.versions import VERSION
 from gblend.data.clip_index import ClipIndex
-from gblend.data.run_data import load_run_data, without_test
+from gblend.data.run_clips import by_holdout_unit
+from gblend.data.run_data import HOLDOUT_SPLIT, load_run_data, without_test
 from gblend.data.run_source import modalities_of
 from gblend.data.stored_clip_dataset import StoredClipDataset
 from gblend.errors import InputError
@@ -120,9 +121,10 @@ class Search:
         return modalities_of(read_dataset_info(self.data), config, self.basis)
 
     def scored_clips(self, config: TrainConfig) -> ClipIndex:
-        """Return the clips on which a trial with these settings is scored."""
+        """Return the clips on which a trial with these settings is scored, with the groups that count for errors."""
         (clips,) = without_test(load_run_data(self.data, config, basis=self.basis), self.data).splits.values()
-        return cast(StoredClipDataset, clips).index
+        index = cast(StoredClipDataset, clips).index
+        return by_holdout_unit(index, config.blend) if self.split == HOLDOUT_SPLIT else index
 
     def epochs_of(self, trial_config: TrialConfig) -> int:
         """Return the epochs of a trial, which a space or a method may change."""
@@ -196,6 +198,8 @@ def require_usable_flags(
         raise InputError(f"--scheduler pbt needs a population of --num-samples 2 or more, got {num_samples}")
     if search == "optuna" and importlib.util.find_spec("optuna") is None:
         raise InputError("--search optuna needs the package optuna; pip install 'gblend[tune]', or use another search")
+    if compute.keep_every is not None:
+        raise InputError("--keep-every is not for a search, whose trials keep no epochs; use it with train or compare")
     if compute.ingest == "ray":
         raise InputError("--ingest ray is not for a search: its trials leave no CPUs for reading clips; use torch")
 

@@ -35,7 +35,7 @@ from gblend.search.search_config import Search
 from gblend.search.trial_config import BEST_FILE
 from gblend.search.trial_files import RUN_DIRECTORY
 from gblend.search.trial_results import Trial
-from gblend.search.verdict import FinalResult, compare_rows, no_unseen_score
+from gblend.search.verdict import FinalResult, against_guessing, compare_rows, no_unseen_score
 from gblend.search.winner import Selection, final_runs
 from gblend.storage.documents import to_json, write_json
 from gblend.storage.files import exists
@@ -116,12 +116,13 @@ def compare_models(out: str, selection: Selection) -> FinalResult | None:
     labels = {row: f"trial {trial.number}: {method_text(trial.trial_config)}" for row, trial in trials.items()}
     labels[WINNER] += " (winner)"
     labelled_tables = tuple(_with_labels(table, labels) for table in tables)
+    guessing = against_guessing(tables[0], runs, files)
     return FinalResult(
         tables=tables,
         labelled_tables=labelled_tables,
         legend="Each row is the model that a trial has stored. Nothing was trained again.",
         headline=_headline(tables[0], selection),
-        facts=tuple(dict.fromkeys([*score_limits(labelled_tables[0]), *notes, *stored.notes(split)])),
+        facts=tuple(dict.fromkeys([*guessing, *score_limits(labelled_tables[0]), *notes, *stored.notes(split)])),
         has_new_seeds=False,
     )
 

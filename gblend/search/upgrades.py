@@ -11,6 +11,7 @@ from gblend.config.automatic_rules import RULES
 from gblend.config.compute_config import GPU_SETTINGS
 from gblend.config.versions import (
     ALWAYS_HASHED,
+    HOLDOUT_BY,
     HOLDOUT_LIMIT,
     NEVER_HASHED,
     PRECISE_BN,
@@ -58,7 +59,8 @@ def upgrade_schedule(path: str, values: Mapping[str, Any], *, for_gpus: bool) ->
         del former[name]
     for name in (*RULES, PRECISE_BN):  # No search chose them, so new work gets today's.
         former.pop(name, None)
-    former.pop(HOLDOUT_LIMIT, None)  # The size of V is a choice of clips.
+    for name in (HOLDOUT_LIMIT, HOLDOUT_BY):  # They are a choice of clips.
+        former.pop(name, None)
     if not method_of_row(values["method"]).has_former_variant:
         former.pop(RIVALS, None)
     if for_gpus and values.get(VERSION_KEY) == 4 and "trial" in about and "gpu_choices" not in about:

@@ -10,6 +10,7 @@ from gblend.config.automatic_rules import HARDLY_TRAINED
 from gblend.methods import label_of_row
 from gblend.results.answers import what_narrows
 from gblend.results.class_coverage import class_coverage_notes
+from gblend.results.comparison import guess_of
 from gblend.results.comparison_table import comparison_tables
 from gblend.results.differences import Difference, Differences, scores_by, with_predictors
 from gblend.results.run_notes import has_diverged
@@ -18,7 +19,7 @@ from gblend.results.stored_predictions import StoredPredictions
 from gblend.results.table import ComparisonTable, MethodRow
 from gblend.results.text_format import decimal, seeds_text, with_interval
 from gblend.results.trained_scores import without_trained_scores
-from gblend.runs.finished_runs import read_run
+from gblend.runs.finished_runs import FinishedRun, read_run
 from gblend.runs.model_notes import hardly_trained_notes
 from gblend.runs.noisy_weights import noisy_weight_notes
 from gblend.runs.schedule_notes import schedule_notes
@@ -89,12 +90,13 @@ def compare_rows(directories: Mapping[str, Sequence[str]]) -> FinalResult | None
     others = {row: name for row, name in BASELINES.items() if directories.get(row) != directories[WINNER]}
     labelled_tables = tuple(_for_readers(table, labels, directories) for table in tables)
     limits = score_limits(labelled_tables[0])
+    guessing = against_guessing(tables[0], finished)
     return FinalResult(
         tables=tables,
         labelled_tables=labelled_tables,
         legend=_legend(labels),
         headline=_against_no_search(tables[0], is_same=directories[WINNER] == directories.get(UNSEARCHED)),
-        facts=(*limits, *compare_with(tables[0], WINNER, others), *better, *diverged, *of_runs, *of_clips),
+        facts=(*guessing, *limits, *compare_with(tables[0], WINNER, others), *better, *diverged, *of_runs, *of_clips),
     )
 
 
@@ -158,6 +160,22 @@ def _best_on_val(runs: Sequence[RunResult], names: Sequence[str]) -> str:
     """Return the best of some heads or predictors; empty if none has scores on val."""
     scored = [name for name in names if runs and all(name in run.scores.get("val", {}) for run in runs)]
     return max(scored, key=lambda name: fmean(run.scores["val"][name].value for run in runs), default="")
+
+
+def against_guessing(
+    table: ComparisonTable, runs: Sequence[FinishedRun], evaluations: Mapping[tuple[str, str], str] | None = None
+) -> list[str]:
+    """Return a sentence if a lucky guess reaches the winner's score. ``evaluations`` are as for `guess_of`."""
+    winner = table.row(WINNER)
+    assert winner is not None
+    guess = guess_of(runs, replace(table, rows=(winner,)), evaluations)
+    label = table.label(winner)
+    score = table.score(winner)
+    if guess is None or label.is_mostly_trained or not score <= guess.limit:
+        return []
+    if score <= guess.score or guess.rules_out_lead(score, clips=label.clips):
+        return [f"The winner is no better than guessing, which scores {decimal(guess.score)}."]
+    return [f"The winner may be no better than guessing, which scores {decimal(guess.score)}: its lead may be chance."]
 
 
 def no_unseen_score(table: ComparisonTable) -> str:

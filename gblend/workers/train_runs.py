@@ -146,7 +146,7 @@ def log_notes(plans: Sequence[Plan]) -> None:
     """Log the starting point of the runs, and the notes about their clips."""
     for line in dict.fromkeys(plan.start for plan in plans if plan.start):
         logger.info(line)
-    for note in dict.fromkeys(note for plan in plans for note in plan.notes):
+    for note in dict.fromkeys(note for plan in plans for note in (*plan.notes, *plan.few_groups)):
         logging.getLogger(RUN_NOTES).warning(note)
 
 
@@ -173,7 +173,7 @@ def train_in_process(
         for number, (plan, run) in enumerate(runs, 1):
             report = partial(report_epoch, number - 1) if report_share else None
             runner = process.runner(plan, after_epoch=report, reports_progress=False)
-            result = runner.run(run.spec, run.directory, run.needed)
+            result = runner.run(run.spec, run.directory, run.needed, is_probe=run.is_probe)
             logger.info(f"[{number}/{len(runs)}] {planned_result_text(plan, result)}")
 
 

@@ -270,4 +270,4 @@ class TrainRun:
         """Train the run."""
         process.report(0.0, self.title)
         runner = process.runner(self.plan, submit_probes=self.submit_probes)
-        return runner.run(self.run.spec, self.directory, self.needed)
+        return runner.run(self.run.spec, self.directory, self.needed, is_probe=self.run.is_probe)

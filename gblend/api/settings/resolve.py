@@ -9,7 +9,8 @@ A setting has the value of the last of these origins that gives it one:
     3  the hardware             precision, micro-batches and BatchNorm, with ``gpus``
     4  work that has begun      what 1 to 3 gave when it began, and how it reads the dataset
     5  the source run           architecture and windows, with ``init``; pooling, eps or audio width, with weights
-    6  a custom recipe          if it is a run, without what 3 chooses
+    6  a custom recipe          if it is a run, without what 3 chooses; if it is stored, without the weight files that
+                                an ``init`` of 7 or 8 replaces
     7  the schedule
     8  the user                 flags, or changes of a configuration in Python
 
@@ -27,7 +28,13 @@ from gblend.api.settings.begun_work import started_basis, started_settings
 from gblend.api.settings.encoder_windows import with_windows_of_encoders
 from gblend.api.settings.gpus import gpu_settings
 from gblend.api.settings.recipe_dataset import check_features
-from gblend.api.settings.source_settings import warn_of_replaced_sizes, with_source_run, with_stored_network
+from gblend.api.settings.source_settings import (
+    WEIGHT_READERS,
+    warn_of_replaced_sizes,
+    with_source_run,
+    with_stored_network,
+    without_replaced_weights,
+)
 from gblend.api.settings.training_clips import choose_training_clips, has_choice_of_clips
 from gblend.api.settings.weight_settings import (
     warn_of_other_windows,
@@ -144,7 +151,9 @@ def resolve_settings(
     traced = traced.reopen(name for name in of_run if traced.origin(name) is Origin.RECIPE)
     if stored and traced.origin("init") is not Origin.USER:
         traced = with_stored_network(traced)
-    traced = _without_unused_weights(traced)
+    traced = _without_unused_weights(traced, is_of_run=bool(stored and stored.is_of_run))
+    if stored and traced.config.init:
+        traced = without_replaced_weights(traced, begun, info, data)
     weights = traced.config.model.visual_weights
     trained = trained_with(weights) if weights and not begun else None  # Finished work does not need the file.
     traced = with_network_of_weights(traced, begun, trained)
@@ -232,14 +241,17 @@ def _chosen_settings(
     return traced, built_in_defaults(recipe) if is_all_read else recipe.with_settings(scheduled)
 
 
-def _without_unused_weights(traced: TracedConfig) -> TracedConfig:
-    """Drop the initial weights of a built-in recipe that no encoder of the run would start from."""
+def _without_unused_weights(traced: TracedConfig, *, is_of_run: bool) -> TracedConfig:
+    """Drop the initial weights of a built-in recipe that no encoder of the run would start from.
+
+    If the recipe is a run, its files are its own, also where they equal those of the built-in recipe.
+    """
     config, of_recipe = traced.config, built_in_defaults(traced.config)
     if not (config.modalities and of_recipe.model.weight_files()):
         return traced
     trunks = [name for name in MODALITIES if name in config.modalities and not getattr(config.model.encoders, name)]
-    readers = {"model.visual_weights": {"rgb", "flow"}, "model.audio_weights": {"logmel"}}
-    unused = [name for name, modalities in readers.items() if config.init or modalities.isdisjoint(trunks)]
+    is_replaced = bool(config.init) and not is_of_run
+    unused = [name for name, readers in WEIGHT_READERS.items() if is_replaced or readers.isdisjoint(trunks)]
     return traced.fill(dict.fromkeys(unused), Origin.RECIPE)
 
 

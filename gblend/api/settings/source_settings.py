@@ -33,6 +33,40 @@ logger = logging.getLogger(__name__)
 
 OTHER_ENCODERS = "model.encoders.other"
 
+WEIGHT_READERS = {"model.visual_weights": {"rgb", "flow"}, "model.audio_weights": {"logmel"}}
+"""The modalities whose built-in encoders start from each file of weights."""
+
+
+def without_replaced_weights(traced: TracedConfig, begun: dict[str, Any], info: DatasetInfo, data: str) -> TracedConfig:
+    """Drop the weight files of a stored recipe for the modalities of a source run that the command itself names.
+
+    Begun work keeps its files, and so does a recipe that brings its own source run.
+    """
+    config = traced.config
+    files = [name for name in config.model.weight_files() if traced.origin(name) in (Origin.DEFAULT, Origin.RECIPE)]
+    if begun:
+        return traced.set({Origin.BEGUN: {name: None for name in files if begun.get(name, "") is None}})
+    if not files or traced.origin("init") not in (Origin.USER, Origin.SCHEDULE):
+        return traced
+    run = read_run(_source_directory(absolute(config.init), begun, data))
+    branches, inputs = branches_of(run.result.heads), stored_inputs(run.directory)
+    of_source = {*branches}
+    if FUSED in branches:
+        of_source |= {*(inputs.modalities if inputs else run.config["modalities"] or info.modalities)}
+    from_files = config.model.with_weight_file(config.modalities or resolve_modalities(info, ()))
+    replaced = []
+    for name in files:
+        readers = WEIGHT_READERS[name].intersection(from_files)
+        if readers <= of_source:
+            replaced.append(name)
+        elif shared := readers & of_source:
+            logger.warning(
+                f"note: --init has no {min(readers - shared)}, so the recipe's {name} stay, also for {min(shared)}; to "
+                f"start {min(shared)} from --init, add --{name.replace('_', '-')} None"
+            )
+    # A source that is still training may have a newer checkpoint by the next look.
+    return traced.set({traced.origin("init"): {"init": run.directory}, Origin.SOURCE: dict.fromkeys(replaced)})
+
 
 def with_source_run(
     traced: TracedConfig, begun: dict[str, Any], info: DatasetInfo, data: str, *, out: str, has_folds: bool

@@ -7,10 +7,12 @@ from gblend.api.settings.resolve import Resolved
 from gblend.config import TrainConfig
 from gblend.config.origins import Origin
 from gblend.config.settings import setting_of, settings_to_repeat
+from gblend.methods import find_method
 from gblend.methods.own_settings import own_settings, split_settings
 from gblend.methods.planning import ignored_by_solver
 from gblend.recipes import built_in_defaults
 from gblend.results.text_format import join_words
+from gblend.runs.epoch_models import can_keep_epochs
 from gblend.runs.plan import Plan
 from gblend.runs.unused_settings import unused_settings
 
@@ -42,6 +44,28 @@ def warn_of_unused_settings(resolved: Resolved, plans: Sequence[Plan]) -> None:
     for method in methods:
         if settings := split_settings(method)[1]:
             _warn(settings, unused_settings([(method, config)], facts), prefix=f"method {method}: ")
+
+
+def warn_of_unkept_epochs(plans: Sequence[Plan], *, every: int | None) -> None:
+    """Warn of the chosen methods of which ``keep_every`` keeps no epoch. An ensemble has no model to expect."""
+    if every is None:
+        return
+    runs = [(plan, run) for plan in plans for run in plan.runs if not run.is_probe]
+    reasons: dict[str, list[str]] = {}
+    for plan, run in runs:
+        method = find_method(run.spec.method)
+        if run.is_finished and not any(plan.pending for plan in plans):
+            reason = "on finished runs"
+        elif not can_keep_epochs(method):
+            reason = "without a whole model before the end"
+        elif not plan.kept_epochs(run, every=every):
+            reason = "with fewer epochs"
+        else:
+            continue
+        if not method.is_ensemble or len(runs) == 1:
+            reasons.setdefault(reason, []).append(run.spec.method)
+    for reason, methods in reasons.items():
+        logger.warning(f"warning: --keep-every {every} has no effect {reason}: {', '.join(dict.fromkeys(methods))}")
 
 
 def warn_of_unused_in_search(resolved: Resolved, trials: Sequence[tuple[str, TrainConfig]], plan: Plan) -> None:
