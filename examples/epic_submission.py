@@ -214,7 +214,9 @@ def compare_methods(comparison: gb.Comparison, annotations: Path, data: str = ""
         table = accuracies(clips, annotations, trained).drop(index="unseen by this run", columns="segments")
         rows.append(table.stack().rename(run.method))
     by_method = pd.DataFrame(rows).groupby(level=0, sort=False)
-    return by_method.mean().assign(runs=by_method.size())
+    table = by_method.mean()
+    table["runs", ""] = by_method.size()
+    return table
 
 
 def main(
@@ -228,9 +230,7 @@ def main(
     elif out is not None or sls_pt is not None:
         sys.exit(f"a submission is of one model; in place of {predictions}, name a file in a run's folder evaluation")
     else:
-        print(
-            compare_methods(gb.load_comparison(predictions, data=data or None), annotations, data).round(4).to_string()
-        )
+        print(compare_methods(gb.load_comparison(predictions), annotations, data).round(4).to_string())
 
 
 def score_or_submit(predictions: Path, annotations: Path, out: Path | None, sls_pt: int | None, data: str) -> None:

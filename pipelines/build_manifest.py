@@ -4,7 +4,7 @@ Missing files are counted and listed, not an error, because real datasets lose v
 compared at once, so two million clips take seconds and less than a gigabyte.
 """
 
-from collections.abc import Iterable, Mapping
+from collections.abc import Iterable, Mapping, Sequence
 from typing import Any, Literal
 
 import numpy as np
@@ -303,6 +303,16 @@ def _replace_copies(uri: Any, copies: Mapping[str, str]) -> Any:
     return fill_missing(originals.take(pc.index_in(uri, value_set=pa.array(list(copies), pa.string()))), uri)
 
 
+def _note_without_val(manifest: pa.Table, tasks: Sequence[Task]) -> str:
+    is_test = pc.equal(manifest["split"], "test")
+    if any(pc.count(manifest[task.column].filter(is_test)).as_py() for task in tasks):
+        return (
+            "no clip is in val, on which gblend compare chooses the method that it recommends; move some of train there"
+        )
+    # That is how a model for a leaderboard is trained.
+    return "no clip is in val, and test has no labels: gblend train takes these clips, but compare and tune do not"
+
+
 def _notes(
     annotations: Annotations,
     manifest: pa.Table,
@@ -322,9 +332,7 @@ def _notes(
         labels = zip(*(manifest[task.column].to_pylist() for task in annotations.tasks), strict=True)
         notes += copy_note(copies, dict(zip(uri.to_pylist(), labels, strict=True)))
     if set(pc.unique(manifest["split"]).to_pylist()) == {"train", "test"}:
-        notes.append(
-            "no clip is in val, on which gblend compare chooses the method that it recommends; move some of train there"
-        )
+        notes.append(_note_without_val(manifest, annotations.tasks))
     for task in annotations.tasks:
         unlabelled = f"clips have no label for the task {task.name}, which is neither trained nor scored on them"
         notes += counted(manifest[task.column].null_count, unlabelled)

@@ -159,6 +159,38 @@ def test_predictions_without_their_run_are_not_submitted(runs, annotations, tmp_
     assert not (tmp_path / "out.zip").exists()
 
 
+@pytest.mark.slow
+def test_a_comparison_gives_a_row_for_each_method_also_after_its_dataset_has_moved(annotations, tmp_path, capsys):
+    ids = [*TRAIN, *VAL]
+    table = pd.DataFrame({"id": ids, "split": ["train"] * len(TRAIN) + ["val"] * len(VAL)})
+    table["pose"] = table["sound"] = [[at % 3, at / 9] for at in range(len(ids))]
+    table["label.verb"] = table["label.noun"] = [f"class{at % 3}" for at in range(len(ids))]
+    table.to_parquet(path := tmp_path / "table.parquet")
+    gb.preprocess(gb.Manifest.from_table(path, videos=path), out=tmp_path / "data")
+    config = gb.recipes.features().with_settings({"epochs": 1, "min_epoch_steps": 0})
+    comparison = tmp_path / "comparison"
+    gb.compare(tmp_path / "data", config, methods=["naive", "equal"], seeds=[0, 1], out=comparison)
+    with pytest.raises(SystemExit, match="not all runs are evaluated on val"):
+        example.main(comparison, annotations)
+    evaluated = (tmp_path / "data").rename(tmp_path / "evaluated")
+    gb.load_comparison(comparison).evaluate(split="val", data=evaluated)
+
+    rows = example.compare_methods(gb.load_comparison(comparison), annotations)
+    assert set(rows.index) == {"naive", "equal", "linear"}
+    for method, row in rows.iterrows():
+        scores = [run.scores["val"] for run in gb.load_comparison(comparison).runs if run.method == method]
+        assert (row["overall", "action"], row["runs", ""]) == (pytest.approx(np.mean(scores)), 2)
+
+    (file,) = comparison.glob("runs/equal-s0/evaluation/*.clips.parquet")
+    moved = evaluated.rename(tmp_path / "moved again")
+    with pytest.raises(gb.InputError, match="name its new place with --data"):
+        example.main(file, annotations)
+    example.main(file, annotations, tmp_path / "out.zip", sls_pt=0, data=str(moved))
+    assert "on 12 of 12 train segments" in capsys.readouterr().out
+    with pytest.raises(SystemExit, match="a submission is of one model"):
+        example.main(comparison, annotations, tmp_path / "out.zip")
+
+
 def test_a_missing_segment_is_named(annotations, tmp_path):
     predictions().iloc[1:].to_parquet(tmp_path / "part.parquet")
     with pytest.raises(SystemExit, match="1 segments have no prediction, such as P01_01_0"):

@@ -8,9 +8,11 @@ import json
 import re
 import runpy
 import shlex
+import subprocess
 import sys
 import zipfile
 from itertools import groupby
+from pathlib import Path
 
 import numpy as np
 import pytest
@@ -223,7 +225,7 @@ def test_the_guide_for_audioset_learns_from_the_whole_clip_of_audio_alone(tmp_pa
 
 @pytest.mark.release
 @pytest.mark.in_process
-def test_the_guide_for_epic_kitchens_leads_from_public_weights_to_the_submission(tmp_path, monkeypatch, capsys):
+def test_the_guide_for_epic_kitchens_leads_from_public_weights_to_the_submissions(tmp_path, monkeypatch, capsys):
     epic_kitchens(tmp_path)
     commands = guide_commands("epic-kitchens", tmp_path)
     assert [command[0] for command in commands[:5]] == ["manifest", "preprocess", "inspect", "compare", "evaluate"]
@@ -232,30 +234,49 @@ def test_the_guide_for_epic_kitchens_leads_from_public_weights_to_the_submission
     assert_scored_on_ten_windows(tmp_path / "comparison", "accuracy")
     assert_online_and_a_search_follow(tmp_path, capsys)
 
-    frames = {path: path.stat().st_mtime_ns for path in tmp_path.glob("data/*/*/rgb.arrow")}
-    run_commands(commands[5:], capsys, train=ONE_CPU)
-    assert {path: path.stat().st_mtime_ns for path in tmp_path.glob("data/*/*/rgb.arrow")} == frames
-    final = gb.load_run(tmp_path / "final")
-    assert final.config.model.visual_weights == str(tmp_path / "csn.pth")
-    assert final.config.model.visual_batch_norm_eps == 1e-3
-    # The authors' table has the audio first, and the noun before the verb.
-    published = {"verb/logmel": 0.524, "verb/rgb": 0.247, "verb/fused": 0.229}
-    published |= {"noun/logmel": 0.175, "noun/rgb": 0.460, "noun/fused": 0.364}
-    assert {row["head"]: row["weight"] for row in final.history.to_pylist() if row["weight"]} == published
-
-    page = (DOCS / "guides/epic-kitchens.md").read_text().replace("$DIR", str(tmp_path))
+    page = (DOCS / "guides/epic-kitchens.md").read_text().replace("$DIR", str(tmp_path)).replace("\\\n", " ")
+    table, with_stack, of_final = map(shlex.split, re.findall(r"^python (examples/.*)", page, flags=re.MULTILINE))
     monkeypatch.chdir(tmp_path)
-    printed = []
-    for arguments in map(shlex.split, re.findall(r"^python (examples/.*)", page, flags=re.MULTILINE)):
+
+    def run_script(arguments):
         capsys.readouterr()
         monkeypatch.setattr(sys, "argv", arguments)
         runpy.run_path(str(ROOT / arguments[0]), run_name="__main__")
-        printed.append(capsys.readouterr().out)
-    assert re.search(r"^unseen by this run .* 2$", printed[0], flags=re.MULTILINE)
-    assert "8 of 8 train segments, and on 2 of 2 val segments" in printed[1]
-    submission = json.loads(zipfile.ZipFile("test.zip").read("test.json"))
-    assert set(submission["results"]) == {"P06_01_0", "P06_01_1"}
-    assert [submission[f"sls_{name}"] for name in ("pt", "tl", "td")] == [5, 3, 4]
+        return capsys.readouterr().out
+
+    rows = {line.split()[0]: line.split()[1:] for line in run_script(table).splitlines()[2:]}
+    assert {"naive", "equal", "offline"} <= rows.keys()
+    assert {len(cells) for cells in rows.values()} == {4 * 3 + 1}
+    run_commands(commands[5:6], capsys)
+    assert "of 8 train segments, and on 0 of 2 val segments" in run_script(with_stack)
+    offline = read_run(str(tmp_path / "comparison/runs/offline-s0"))
+    assert json.loads(Path(offline.directory, "evaluation/test-10xcentre.json").read_text())["predict_by"] == "stack"
+    assert offline.result.heldout_clips > 0
+
+    (assignment,) = re.findall(r"^WEIGHTS=.*", page, flags=re.MULTILINE)
+    script = f"{assignment.replace('python', shlex.quote(sys.executable), 1)}; echo $WEIGHTS"
+    weights = subprocess.check_output(["bash", "-c", script], text=True)
+    frames = {path: path.stat().st_mtime_ns for path in tmp_path.glob("data/*/*/rgb.arrow")}
+    final_steps = [shlex.split(shlex.join(command).replace("'$WEIGHTS'", weights)) for command in commands[6:]]
+    run_commands(final_steps, capsys, train=ONE_CPU)
+    assert {path: path.stat().st_mtime_ns for path in tmp_path.glob("data/*/*/rgb.arrow")} == frames
+    final = read_run(str(tmp_path / "final"))
+    assert final.config["model"]["visual_weights"] == str(tmp_path / "csn.pth")
+    assert final.config["model"]["visual_batch_norm_eps"] == 1e-3
+    assert final.history[-1].weights == pytest.approx(offline.history[-1].weights)
+    assert final.config["blend"]["fixed_weights"] != offline.config["blend"]["fixed_weights"]
+    assert "8 of 8 train segments, and on 2 of 2 val segments" in run_script(of_final)
+    for name, training_data in (("stack.zip", 3), ("test.zip", 4)):
+        submission = json.loads(zipfile.ZipFile(name).read("test.json"))
+        assert set(submission["results"]) == {"P06_01_0", "P06_01_1"}
+        assert [submission[f"sls_{level}"] for level in ("pt", "tl", "td")] == [5, 3, training_data]
+
+    run_commands(commands[1:2], capsys)
+    assert gb.Dataset(tmp_path / "data").splits == {"train": 8, "val": 2, "test": 2}
+    assert {path: path.stat().st_mtime_ns for path in tmp_path.glob("data/*/*/rgb.arrow")} == frames
+    run_commands([["evaluate", "--run", str(tmp_path / "search"), "--split", "test"]], capsys)
+    (predictions,) = tmp_path.glob("search/**/test-10xcentre.clips.parquet")
+    assert "SLS-5-3-3" in run_script([with_stack[0], str(predictions), *with_stack[2:]])
 
 
 def test_the_guide_for_epic_kitchens_has_the_schedule_of_the_slowfast_baseline(monkeypatch, capsys):

@@ -131,8 +131,9 @@ def check_request(
     compute = resolve_compute(compute, request.data)
     config = _changed_recipe(config, recipe, compute, init=request.init)
     unchanged = replace(config.recipe, init="")
+    replaces_weights = request.init or config.changes.keys() & {"init", *unchanged.model.weight_files()}
     plain = resolve_settings(
-        unchanged, data=request.data, out=request.out, compute=ComputeConfig(), checks_inputs=False
+        unchanged, data=request.data, out=request.out, checks_inputs=False, reads_weights=not replaces_weights
     )
     if compute.in_process:
         raise InputError("in_process: the trials of a search need Ray's workers; debug with `fit` or `compare`")

@@ -22,6 +22,7 @@ def schedule_of(prepared: PreparedSearch, trial: Trial) -> TrialConfig:
     """Return the settings of a trial with the user's changes, because the trial was ranked with these changes."""
     config = trial.trial_config.config(prepared.search.recipe)
     derived = {*_gpu_choices(prepared), *prepared.settings.names_from(Origin.SOURCE), HARDLY_TRAINED}
+    derived -= {*prepared.plain.model.weight_files()}  # The source has replaced them only because the user named it.
     names = [name for name in settings_to_repeat(prepared.plain, config) if name not in derived]
     # Even if these equal the recipe's, another dataset, other GPUs or the source run would change them.
     chosen = prepared.settings.names_from(Origin.USER)

@@ -5,6 +5,7 @@ import math
 from collections.abc import Sequence
 from dataclasses import dataclass
 
+import numpy as np
 import torch
 from torch import Tensor, nn
 from torch.autograd.graph import saved_tensors_hooks
@@ -12,6 +13,7 @@ from torch.autograd.graph import saved_tensors_hooks
 from gblend.config import ComputeConfig, TrainConfig
 from gblend.data.empty_inputs import MEASURED_CLIPS, empty_inputs
 from gblend.data.run_data import RunData
+from gblend.data.stored_clip_dataset import StoredClipDataset
 from gblend.errors import InputError
 from gblend.methods import find_method
 from gblend.networks.backbones.audio_from_transformers import AudioFeatures
@@ -40,10 +42,12 @@ class CheckedNetwork:
 
 def run_facts(loaded: RunData, networks: Sequence[CheckedNetwork]) -> RunFacts:
     """Return what decides which settings have an effect on the runs of these models."""
+    indexes = [clips.index for clips in (loaded.train, loaded.heldout) if isinstance(clips, StoredClipDataset)]
     return RunFacts(
         modalities=loaded.modalities,
         has_multi_label=any(task.kind == "multi" for task in loaded.tasks.values()),
         has_val="val" in loaded.splits,
+        groups_are_videos=all(np.array_equal(index.groups.codes(), index.uris.codes()) for index in indexes),
         has_whisper=any(network.has_whisper for network in networks),
         trains_encoders=any(network.trains_encoders for network in networks),
         trains_batch_norm=any(network.trains_batch_norm for network in networks),

@@ -44,6 +44,8 @@ class RunFacts:
     modalities: tuple[str, ...]
     has_multi_label: bool
     has_val: bool
+    groups_are_videos: bool
+    """Whether each group of the training and holdout clips is one source video."""
     has_whisper: bool
     trains_encoders: bool
     """Whether an encoder has a parameter that is not frozen."""
@@ -196,6 +198,10 @@ def _of_rules(method: Method, config: TrainConfig, facts: RunFacts) -> Unused:
     idle = idle_rules(config.to_json())
     yield idle & {"keep_epoch_0"}, "without --model.head-init regression"
     yield idle & {"stand_in"}, "without --missing zero, or with --modality-dropout"
+    if facts.groups_are_videos:
+        yield ["blend.holdout_by"], "where every group is one video"
+    if facts.has_val and not (config.blend.holdout_share or method.estimates_weights):
+        yield ["blend.holdout_by"], "with --blend.holdout-share 0, unless loss weights are estimated"
     if method.heads != "all" or isinstance(method, Average) or len(facts.modalities) == 1:
         yield ["stand_in"], "with the chosen methods"
 

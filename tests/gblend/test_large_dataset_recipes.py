@@ -36,7 +36,7 @@ EPIC_FLAGS = (
     "--model.audio-stem imagenet --model.audio-depth 152 "
     "--model.audio-weights https://download.pytorch.org/models/resnet152-394f9c45.pth "
     "--batch-size 32 --epochs 30 --optim.warmup-epochs 1 --optim.milestones 20 25 "
-    "--optim.learning-rate 0.005 --optim.weight-decay 2e-4 --model.fused-dropout 0.5"
+    "--optim.learning-rate 0.005 --optim.weight-decay 2e-4 --model.fused-dropout 0.5 --blend.holdout-by video"
 )
 
 

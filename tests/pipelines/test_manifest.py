@@ -216,3 +216,10 @@ def test_a_manifest_with_a_test_split_and_no_val_says_what_it_is_needed_for(spli
     text = f"path,split,label\na,train,x\nb,test,x\nc,{split},x\n"
     _, report = build_manifest(parse_table(text, what="x"), files=["a", "b", "c"])
     assert any(note.startswith("no clip is in val, on which") for note in report.notes) == has_note
+
+
+def test_a_manifest_for_a_leaderboard_says_which_jobs_take_it_and_advises_no_val():
+    text = "path,split,label\na,train,x\nb,test,\nc,train,y\n"
+    _, report = build_manifest(parse_table(text, what="x"), files=["a", "b", "c"])
+    (note,) = (note for note in report.notes if "val" in note)
+    assert note.endswith("gblend train takes these clips, but compare and tune do not")

@@ -2,6 +2,7 @@
 
 import copy
 import random
+import shutil
 
 import numpy as np
 import pytest
@@ -12,7 +13,7 @@ from gblend.runs.history import RunHistory
 from gblend.runs.last_checkpoint import last_checkpoint
 from tests.releases.interface import listed_members
 from tests.support.cases import seeds
-from tests.support.interrupted_runs import stop_before
+from tests.support.interrupted_runs import assert_same_run, stop_before
 from tests.support.paths import ROOT
 from tests.support.trained_runs import history_of, parameters
 
@@ -74,6 +75,23 @@ def test_the_stored_model_is_that_of_the_chosen_epoch(seed, data, tmp_path, meas
     epoch = expected_epoch(history_of(tmp_path), method=method, patience=settings["patience"], start=start)
     assert (result.epochs if result.kept_epoch is None else result.kept_epoch) == epoch
     torch.testing.assert_close(parameters(tmp_path), measured[epoch], rtol=0, atol=0)
+
+
+@pytest.mark.parametrize("seed", seeds(6))
+def test_kept_epochs_are_the_measured_models_and_change_no_bit(seed, data, tmp_path, measured):
+    rng = random.Random(seed)
+    method = ["naive", "online", "early-stop", "equal", "ogm-ge", "uni:a"][seed % 6]
+    every = rng.randint(1, 2)
+    settings = {"patience": rng.choice([0, 2]), "blend.refit_epochs": rng.randint(0, 1), "optim.learning_rate": 0.5}
+    settings |= rng.choice([{}, {"model.head_init": "regression"}, {"missing": "zero", "stand_in": "always"}])
+    train(data, tmp_path / "plain", method, settings)
+    result = train(data, tmp_path / "kept", method, settings, compute=gb.ComputeConfig(keep_every=every))
+    epochs = range(every, result.epochs + 1, every)
+    assert sorted(int(each.name) for each in tmp_path.glob("kept/epochs/*")) == list(epochs)
+    for epoch in epochs:
+        torch.testing.assert_close(parameters(tmp_path / f"kept/epochs/{epoch}"), measured[epoch], rtol=0, atol=0)
+    shutil.rmtree(tmp_path / "kept/epochs")
+    assert_same_run(tmp_path / "kept", tmp_path / "plain")
 
 
 def test_so_is_the_model_of_a_run_that_was_stopped_in_its_second_fit(data, tmp_path, measured):

@@ -45,7 +45,7 @@ class Setup:
     """A job in which one setting at a time is changed."""
 
     data: str = "features"
-    """``media``, ``features``, ``multi-label`` or ``without val``."""
+    """``media``, ``features``, ``multi-label``, ``groups`` or ``without val``."""
     method: str = "equal"
     settings: dict[str, Any]
     """Changes of `TINY`. ``ROOT`` in a text stands for the folder of the encoders and weights."""
@@ -81,13 +81,17 @@ def features_of(count: int) -> dict[str, np.ndarray]:
     }
 
 
-def write_features(root: Path, *, task: Task = TASK, splits: dict[str, int], features: Any = None) -> str:
+def write_features(
+    root: Path, *, task: Task = TASK, splits: dict[str, int], features: Any = None, group_size: int = 1
+) -> str:
     """Write `features_of` with `classes_of`. In a multi-label task, every fourth clip has the last class too."""
     count = sum(splits.values())
     labels: list[Any] = classes_of(count).tolist()
     if task.kind == "multi":
         labels = [sorted({label, 2} if at % 4 == 0 else {label}) for at, label in enumerate(labels)]
-    clips = iter([Clip(name=f"{at:03}", label=label) for at, label in enumerate(labels)])
+    clips = iter(
+        [Clip(name=f"{at:03}", label=label, group=f"{at - at % group_size:03}") for at, label in enumerate(labels)]
+    )
     by_split = {split: [next(clips) for _ in range(size)] for split, size in splits.items()}
     write_dataset(root, by_split, spec=FeatureSpec(modalities=()), tasks=(task,))
     for name, values in (features or features_of(count)).items():
@@ -138,6 +142,7 @@ class Trials:
             "media": write_media(root / "media"),
             "features": write_features(root / "features", splits={"train": 48, "val": 24}),
             "multi-label": write_features(root / "multi", task=EVENTS, splits={"train": 48, "val": 24}),
+            "groups": write_features(root / "groups", splits={"train": 48, "val": 24}, group_size=4),
             "without val": write_features(root / "no-val", splits={"train": 48, "test": 6}),
         }
         torch.save(make_model(("rgb", "logmel"), 3, TINY.model, seed=1).state_dict(), root / "weights.pt")

@@ -10,7 +10,7 @@ A setting has the value of the last of these origins that gives it one:
     4  work that has begun      what 1 to 3 gave when it began, and how it reads the dataset
     5  the source run           architecture and windows, with ``init``; pooling, eps or audio width, with weights
     6  a custom recipe          if it is a run, without what 3 chooses; if it is stored, without the weight files that
-                                an ``init`` of 7 or 8 replaces
+                                the user's ``init`` replaces
     7  the schedule
     8  the user                 flags, or changes of a configuration in Python
 
@@ -127,10 +127,12 @@ def resolve_settings(
     choose_methods: ChooseMethods = lambda *_: (),
     fold_column: str = "",
     checks_inputs: bool = True,
+    reads_weights: bool = True,
 ) -> Resolved:
     """Return the settings for the work in ``out`` on a dataset. ``compute`` comes from `resolve_compute`.
 
     Without ``checks_inputs``, the settings only serve for a comparison with others, so the dataset need not suit them.
+    Without ``reads_weights``, new work takes no settings from its weight files, so these need not be in reach.
     """
     compute = compute or ComputeConfig()
     file = "" if isinstance(schedule, TrialConfig) or not schedule else path_text(schedule)
@@ -155,9 +157,11 @@ def resolve_settings(
     if stored and traced.config.init:
         traced = without_replaced_weights(traced, begun, info, data)
     weights = traced.config.model.visual_weights
-    trained = trained_with(weights) if weights and not begun else None  # Finished work does not need the file.
-    traced = with_network_of_weights(traced, begun, trained)
-    traced = with_width_of_audio_weights(traced, begun)
+    trained = None
+    if begun or reads_weights:
+        trained = trained_with(weights) if weights and not begun else None  # Finished work does not need the file.
+        traced = with_network_of_weights(traced, begun, trained)
+        traced = with_width_of_audio_weights(traced, begun)
     if traced.config.init:
         given = traced.config
         traced = with_source_run(traced, begun, info, data, out=out, has_folds=bool(fold_column))

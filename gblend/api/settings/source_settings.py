@@ -46,7 +46,7 @@ def without_replaced_weights(traced: TracedConfig, begun: dict[str, Any], info: 
     files = [name for name in config.model.weight_files() if traced.origin(name) in (Origin.DEFAULT, Origin.RECIPE)]
     if begun:
         return traced.set({Origin.BEGUN: {name: None for name in files if begun.get(name, "") is None}})
-    if not files or traced.origin("init") not in (Origin.USER, Origin.SCHEDULE):
+    if not files or traced.origin("init") is not Origin.USER:
         return traced
     run = read_run(_source_directory(absolute(config.init), begun, data))
     branches, inputs = branches_of(run.result.heads), stored_inputs(run.directory)

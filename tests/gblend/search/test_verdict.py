@@ -67,6 +67,14 @@ def test_a_winner_below_no_search_comes_with_the_flag_to_train_instead(tmp_path,
     assert headline.endswith("give --method online instead of --schedule.") == is_advised
 
 
+@pytest.mark.parametrize(("score", "start"), [(0.2, "is no better"), (0.35, "may be no better"), (0.6, "")])
+def test_a_winner_that_a_lucky_guess_reaches_is_not_passed_off_as_a_model(tmp_path, score, start):
+    """Four classes are equally frequent."""
+    facts = final(tmp_path, {"found": [score] * 5}).facts
+    expected = [f"The winner {start} than guessing, which scores 0.250"] if start else []
+    assert [fact.partition("0.250")[0] + "0.250" for fact in facts if "guessing" in fact] == expected
+
+
 def test_the_verdict_counts_the_runs_whose_weights_are_mostly_chance(tmp_path):
     steady = estimate(["rgb", "fused"], [0.1, 0.1], [0.5, 0.5], [0.5, 0.5])
     for seed in range(5):
