@@ -78,6 +78,7 @@ def test_its_training_loop_lowers_the_weight_of_noise_and_learns():
     assert all((logits[head].argmax(1) == labels[200:]).float().mean() > 0.9 for head in ("video", "fused"))
 
 
-def test_the_start_page_has_the_status_table_of_the_readme():
-    (table,) = re.findall(r"## Status\n\n((?:\|.*\n)+)", README)
-    assert table.replace("](docs/", "](") in (ROOT / "docs/index.md").read_text()
+def test_its_scores_of_the_demo_are_the_means_of_the_guide():
+    (means,) = re.findall(r"^\| mean \| (.*) \|$", (ROOT / "docs/guides/keypad.md").read_text(), flags=re.MULTILINE)
+    frames, naive, equal, online, _winner, *with_stack = means.split(" | ")
+    assert re.findall(r"\b0\.\d{3}\b", README) == [frames, naive, equal, online, *with_stack]

@@ -3,11 +3,11 @@
 #   kubectl apply -f jobs/cluster/rayjob-tune.yaml
 #   kubectl logs -f job/gblend-tune
 #
-# It is the search of docs/guides/kinetics.md, with optical flow too. On Kinetics-400, it takes an estimated 1,700 to
-# 2,800 GPU hours on A10G, if one trains 20 windows per second, which we have not measured. Without flow, it takes half of
-# that; the guide's lower figure is for H200. To predict with the winner's model, give rayjob-predict.yaml
-# --run /shared/search. A dataset in a bucket is copied to each node if it fits --cache-gib (100); then mount a volume of
-# its size at /tmp.
+# It is the search of docs/guides/kinetics.md, on frames and audio. On Kinetics-400, it takes an estimated
+# 155 to 245 H200 hours, or 3.6 to 5.7 runs. An A10G or L4 is slower, by a factor that we have not measured: to project
+# one such run on your GPUs, add --epoch-passes 1 --dry-run to rayjob-train.yaml. To predict with the winner's model,
+# give rayjob-predict.yaml --run /shared/search. A dataset in a bucket is copied to each node if it fits --cache-gib
+# (100); then mount a volume of its size at /tmp.
 #
 # Yours to fill in: image (jobs/cluster/Dockerfile), GPU_TYPE, sizes, paths, and a claim `gblend` of storage that many
 # nodes can write (ReadWriteMany); or s3:// in place of the paths, no volumes, and in every pod the service account that
