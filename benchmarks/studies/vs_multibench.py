@@ -15,8 +15,7 @@ many epochs as in MultiBench. gblend does not use the validation clips.
 MultiBench normally starts eight loader processes per epoch and shows progress bars. Both are off here, so that the CPU
 time is that of the method.
 
-MultiBench reaches a test accuracy of 0.746, with a standard deviation over five seeds of 0.060. ``online`` reaches
-0.715 (0.071), or 0.755 (0.050) with a refitted fused head. MultiBench takes a little less CPU time.
+docs/benchmarks.md has the accuracies.
 """
 
 import argparse
