@@ -5,6 +5,13 @@
 The gradient of that layer has to cross all frozen blocks. A step has 8 clips of 4 random fields, on one thread. Its
 time is the median CPU time of the forward and the backward pass, and the models take turns. Its memory is the peak of
 the activations, as `gblend.runs.memory_count` counts them for a GPU in fp32.
+
+With ``timm:resnet18.a1_in1k`` at 112 px, on a Xeon:
+
+    trained                              CPU seconds   activations, MB
+    the last block                       0.68          58
+    the last block and the first layer   1.20          220
+    all layers                           1.68          220
 """
 
 import argparse

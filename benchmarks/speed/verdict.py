@@ -3,6 +3,7 @@
     python -m benchmarks.verdict [--check]
 
 The predictions are random. The seeds of a method share one file, so that all take 1 GB, but each run is scored anew.
+The verdict takes 32 s on one core of an AMD EPYC.
 """
 
 import argparse

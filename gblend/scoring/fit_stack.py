@@ -2,7 +2,8 @@
 
 With a sum of exactly 1, only a head that guesses could damp overconfident heads, and it would get most of the weight. A
 sum above 1 would make the stack overconfident if almost all clips of V are right. The result is a point of the simplex
-(non-negative weights, sum 1) and a common factor.
+(non-negative weights, sum 1) and a common factor. On CMU-MOSI, whose heads are overconfident, the sum is 0.19 to 0.36,
+which halves the test loss, from 1.007 to 0.482.
 
 The problem is convex, for single-label and multi-label tasks. This is Newton's method: each step minimises the
 quadratic model at the current point over the simplex, and then moves towards that minimum as far as the function

@@ -2,6 +2,12 @@
 
 The names of a pair may differ, as ``a.f137.mp4`` and ``a.f251-drc.m4a`` do, so only a listing of the folder finds it.
 In a service's folder of uploads, that takes longer than the prediction, and most videos have audio of their own.
+So the folder is listed only if a video's own audio is missing or silent, or if the previous video of the same call and
+folder had an audio file.
+
+That also holds for rows that name up to 32 media files exactly as they are stored, unless they have a column of audio
+files or a bad row. A job that writes Parquet always searches, because it must notice a changed audio file when it is
+repeated. So does the detection of events on a cluster.
 """
 
 import logging
