@@ -22,7 +22,7 @@ PAPER = "online (10, 5)"
 LOW, HIGH, UNSTABLE = (0.60, 0.66, 0.63, 0.58, 0.68), (0.72, 0.77, 0.76, 0.70, 0.80), (0.1, 0.9, 0.2, 0.8, 0.5)
 
 
-def final(tmp_path, rows, *, rgb=0.0):
+def final(tmp_path, rows, *, rgb=0.0, clips=200):
     """Compare runs with these scores of the fused head. The head of rgb, and the stack, lead by a margin.
 
     None: only the stack has 0.8.
@@ -39,6 +39,8 @@ def final(tmp_path, rows, *, rgb=0.0):
                 stack_clips=60,
             )
             run = result("online", seed, {"rgb": (fused or 0.8) + rgb, "fused": fused or 0.1})
+            scores = {head: replace(each, count=clips) for head, each in run.scores["test"].items()}
+            run = replace(run, scores={"val": scores, "test": scores})
             write_json(f"{directory}/result.json", to_json(replace(run, predictions=predictions)))
             write_json(f"{directory}/config.json", config)
             write_predictions(directory, run)
@@ -67,10 +69,13 @@ def test_a_winner_below_no_search_comes_with_the_flag_to_train_instead(tmp_path,
     assert headline.endswith("give --method online instead of --schedule.") == is_advised
 
 
-@pytest.mark.parametrize(("score", "start"), [(0.2, "is no better"), (0.35, "may be no better"), (0.6, "")])
-def test_a_winner_that_a_lucky_guess_reaches_is_not_passed_off_as_a_model(tmp_path, score, start):
+@pytest.mark.parametrize(
+    ("accuracy", "clips", "start"),
+    [(0.2, 20, "is no better"), (0.3, 200, "is no better"), (0.3, 20, "may be no better"), (0.4, 200, "")],
+)
+def test_a_winner_that_a_lucky_guess_reaches_is_not_passed_off_as_a_model(tmp_path, accuracy, clips, start):
     """Four classes are equally frequent."""
-    facts = final(tmp_path, {"found": [score] * 5}).facts
+    facts = final(tmp_path, {"found": [accuracy] * 5}, clips=clips).facts
     expected = [f"The winner {start} than guessing, which scores 0.250"] if start else []
     assert [fact.partition("0.250")[0] + "0.250" for fact in facts if "guessing" in fact] == expected
 
