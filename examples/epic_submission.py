@@ -214,7 +214,7 @@ def compare_methods(comparison: gb.Comparison, annotations: Path, data: str = ""
         table = accuracies(clips, annotations, trained).drop(index="unseen by this run", columns="segments")
         rows.append(table.stack().rename(run.method))
     by_method = pd.DataFrame(rows).groupby(level=0, sort=False)
-    table = by_method.mean()
+    table = pd.DataFrame(by_method.mean())
     table["runs", ""] = by_method.size()
     return table
 
