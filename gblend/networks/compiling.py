@@ -37,25 +37,31 @@ def compiler_settings(*, cores: float) -> Iterator[None]:
     They must hold for the whole run, because PyTorch also reads them in backward passes.
     """
     from torch._dynamo import config as dynamo
-    from torch._functorch import config as aot_autograd
     from torch._inductor import config as inductor
 
-    changes: list[tuple[Any, str, object]] = [
-        (dynamo, "recompile_limit", max(RECOMPILE_LIMIT, dynamo.recompile_limit)),
-        # Otherwise DDP cuts a graph at its buckets, and the pieces bypass the cache of AOTAutograd.
-        (dynamo, "optimize_ddp", False),
-        # Otherwise the graph of an encoder also serves it after it has got a hook, and never calls that.
-        (dynamo, "skip_nnmodule_hook_guards", False),
-        # A backward pass that overwrites saved tensors cannot be repeated, which MMPareto does. This holds for every
-        # method, because the runs of a worker share their graphs.
-        (aot_autograd, "donated_buffer", False),
-    ]
+    # With `optimize_ddp`, DDP cuts a graph at its buckets, and the pieces bypass the cache of AOTAutograd.
+    changes = [*_needed_settings(), (dynamo, "optimize_ddp", False)]
     if "TORCHINDUCTOR_COMPILE_THREADS" not in os.environ:  # By default, every worker takes all cores of its node.
         changes.append((inductor, "compile_threads", max(1, int(cores))))
     with ExitStack() as patches:
         for config, name, value in changes:
             patches.enter_context(config.patch(name, value))
         yield
+
+
+def _needed_settings() -> list[tuple[Any, str, object]]:
+    """Return the settings without which a compiled part would not behave like an eager one, or would stay eager."""
+    from torch._dynamo import config as dynamo
+    from torch._functorch import config as aot_autograd
+
+    return [
+        (dynamo, "recompile_limit", max(RECOMPILE_LIMIT, dynamo.recompile_limit)),
+        # Otherwise the graph of an encoder also serves it after it has got a hook, and never calls that.
+        (dynamo, "skip_nnmodule_hook_guards", False),
+        # A backward pass that overwrites saved tensors cannot be repeated, as by MMPareto or any `retain_graph=True`.
+        # This holds for every method, because the runs of a worker share their graphs.
+        (aot_autograd, "donated_buffer", False),
+    ]
 
 
 def is_compilable(part: nn.Module) -> bool:
@@ -80,6 +86,11 @@ def call_compiled(part: nn.Module, inputs: Inputs) -> Tensor:
     clips = len(inputs[0] if isinstance(inputs, list) else inputs)
     if clips < 2 or not is_compilable(part):
         return part(inputs)
+    # A user's own loop has no `compiler_settings`. These stay, because its backward passes read them too. They are set
+    # here because they hold for one thread, and a model may have come from another thread or process.
+    for config, name, value in _needed_settings():
+        if getattr(config, name) != value:
+            setattr(config, name, value)
     if isinstance(inputs, list):
         return _compiled_module()(part, [*map(_with_symbolic_batch, inputs)])
     if isinstance(part, Trunk):

@@ -8,10 +8,12 @@ import copy
 import logging
 import math
 import time
-from contextlib import nullcontext
+from collections.abc import Callable
+from contextlib import nullcontext, suppress
+from functools import partial
 
 import torch
-from torch import Tensor
+from torch import Tensor, nn
 
 from gblend.config import TrainConfig
 from gblend.data.batches import MIN_CLIPS, batch_sizes
@@ -20,7 +22,7 @@ from gblend.data.randomness import preserve_random_state
 from gblend.data.run_data import RunData
 from gblend.errors import JobError
 from gblend.networks import distributed
-from gblend.networks.compiling import call_compiled, is_compilable, is_custom_fusion, missing_tool
+from gblend.networks.compiling import Inputs, call_compiled, is_compilable, is_custom_fusion, missing_tool
 from gblend.networks.model import BlendModel
 from gblend.process.durations import duration_text
 from gblend.process.phases import phase
@@ -34,6 +36,9 @@ COMPILING = "compiling"
 
 LARGE_CPU_BATCH = 16
 """From this number of clips on, PyTorch may choose other convolutions on a CPU, and so needs another graph."""
+
+Call = Callable[[nn.Module, Inputs], Tensor]
+"""Applies a part of a model to its inputs."""
 
 
 class CompileError(JobError):
@@ -62,14 +67,12 @@ def compile_ahead(model: BlendModel, data: RunData, config: TrainConfig) -> None
     with phase(COMPILING):
         failure, cause = "", None
         copied = _copy_of(model)
-        try:
-            if copied is not None:
-                for clips in _batches_to_try(len(data.train), config, device):
-                    _try_step(copied, names, empty_inputs(data, config, clips=clips), config, device)
-        except Exception as error:
-            failure, cause = _explain(error, device), error
-            if not failure:
-                raise
+        if copied is not None:
+            for clips in _batches_to_try(len(data.train), config, device):
+                step = partial(_try_step, copied, names, empty_inputs(data, config, clips=clips), config, device)
+                if (cause := _compiler_error(step)) is not None:
+                    failure = _explain(cause, device)
+                    break
         # A worker that raised alone would leave the others in a collective, until its time-out.
         if (rank := distributed.first_rank_without(not failure, device=device)) is not None:
             failure = distributed.broadcast_object(failure, device=device, source=rank)
@@ -107,37 +110,54 @@ def _batches_to_try(train_clips: int, config: TrainConfig, device: torch.device)
     return [most]
 
 
+def _compiler_error(step: Callable[[Call], None]) -> Exception | None:
+    """Try a compiled step, and return the compiler's error. If the step also fails eagerly, that error is raised.
+
+    The type of an error does not tell whose it is: the compiler wraps those of the code that it traces.
+    """
+    try:
+        step(call_compiled)
+    except torch.OutOfMemoryError:
+        raise
+    except Exception as error:
+        failure = error
+    else:
+        return None
+    with suppress(torch.OutOfMemoryError):  # The traceback of the failure still holds its tensors.
+        step(lambda part, inputs: part(inputs))
+    return failure
+
+
 def _try_step(
-    model: BlendModel, names: list[str], inputs: dict[str, Tensor], config: TrainConfig, device: torch.device
+    model: BlendModel,
+    names: list[str],
+    inputs: dict[str, Tensor],
+    config: TrainConfig,
+    device: torch.device,
+    call: Call,
 ) -> None:
-    """Call the compiled parts of a model, as in a step."""
+    """Call the parts of a model that are compiled, as in a step."""
     # Empty waveforms share their memory. A graph for these strides would not serve a real batch.
     inputs = {name: inputs[name].to(device, copy=True) for name in names}
     with preserve_random_state():
         with bf16_autocast(device) if config.precision == "bf16" else nullcontext():
-            features = {name: call_compiled(model.encoders[name], inputs[name]) for name in names}
+            features = {name: call(model.encoders[name], inputs[name]) for name in names}
             outputs: list[Tensor] = [*features.values()]
             for name, end in model.ends.items():
                 if name in features and is_compilable(end):
-                    outputs.append(call_compiled(end, features[name]))
+                    outputs.append(call(end, features[name]))
             fusion = model.fusion
             has_all = len(features) == len(model.encoders)
             if has_all and fusion is not None and is_custom_fusion(fusion) and is_compilable(fusion):
-                outputs.append(call_compiled(fusion, [*features.values()]))
+                outputs.append(call(fusion, [*features.values()]))
         if trained := [values for values in outputs if values.requires_grad]:
             torch.autograd.backward(trained, [torch.ones_like(values) for values in trained])
 
 
 def _explain(error: Exception, device: torch.device) -> str:
-    """Return the cause if an error is the compiler's, and otherwise an empty text."""
-    from torch._dynamo.exc import TorchDynamoException
-
-    if isinstance(error, torch.OutOfMemoryError):
-        return ""
+    """Return the cause of an error of the compiler."""
     if tool := missing_tool(device):
         return f"needs {tool}, which is not installed"
-    if not isinstance(error, TorchDynamoException):
-        return ""
     cause = getattr(error, "inner_exception", error)
     first_line = str(cause).strip().partition("\n")[0]
     return f"has failed ({type(cause).__name__}: {first_line})"

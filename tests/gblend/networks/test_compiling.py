@@ -1,5 +1,6 @@
 """``--compile inductor``: what is compiled, when, and what it leaves behind."""
 
+import contextvars
 import copy
 import gc
 import json
@@ -171,6 +172,47 @@ def test_the_settings_of_pytorch_hold_for_the_run_and_are_restored(variable, mon
         with restoring_backends(replace(COMPILED, cpus_per_worker=3.5)):
             assert settings() == (False, False, 64, 5 if variable else 3)
         assert settings() == before
+
+
+@pytest.mark.slow
+def test_a_users_loop_may_retain_a_graph_and_add_a_hook():
+    def loop():
+        model = gb.BlendModel(encoders={"rgb": Small(3)}, heads={"rgb": nn.Linear(3, 2)})
+        model.encoders["rgb"].layer = nn.Sequential(nn.Linear(3, 3), nn.ReLU(), nn.Linear(3, 3))
+        model.compile_parts()
+        inputs, calls = {"rgb": torch.randn(4, 3, 2)}, []
+        model(inputs)["rgb"].sum().backward()
+        loss = model(inputs)["rgb"].sum()
+        first, again = (torch.autograd.grad(loss, [*model.parameters()], retain_graph=True) for _ in range(2))
+        torch.testing.assert_close(first, again)
+        model.encoders["rgb"].layer.register_forward_hook(lambda *_: calls.append(1))
+        model(inputs)
+        assert calls
+
+    with traced_graphs("aot_eager") as graphs:
+        contextvars.Context().run(loop)  # It has PyTorch's default settings, and takes its changes with it.
+    assert graphs
+
+
+class WrongSize(Small):
+    def forward(self, x):
+        return self.layer(x.flatten(1))
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("tool", [None, "a C++ compiler (g++)"])
+def test_an_error_of_the_users_code_is_not_blamed_on_the_compiler(tool, monkeypatch):
+    monkeypatch.setattr("gblend.training.compile_ahead.missing_tool", lambda device: tool)
+    config = tiny_config().with_settings({"model.encoders.rgb": f"{__name__}:WrongSize"})
+    model = make_model(("rgb",), len(CLASSES), config.model, seed=0).train()
+    model.compile_parts()
+    with (
+        traced_graphs(),
+        compiler_settings(cores=1),
+        pytest.raises(RuntimeError, match="be multiplied") as error,
+    ):
+        compile_ahead(model, replace(tiny_data(), modalities=("rgb",)), config)
+    assert type(error.value) is RuntimeError
 
 
 def test_a_missing_compiler_is_named(tmp_path, monkeypatch):
