@@ -26,7 +26,7 @@ Augmentation is drawn in one place, and applied in others:
     training/mixup.py               draws and applies mixup, which needs a whole batch
 
 ``unread_audio.py`` counts the clips of which a window has only the start.
-``dominant_clips.py`` finds the few clips that make up the variance of a tensor.
+``dominant_clips.py`` finds the clips that make up the variance of a tensor.
 ``stream_loader.py`` makes batches of clips that are in no dataset, for `gblend predict`.
 ``folds.py`` draws the folds of a cross-validation. `gblend.runs` describes the path from a batch to a step.
 """

@@ -1,7 +1,8 @@
-"""Finds the few training clips that make up nearly all the variance of a tensor, such as those with a fill value.
+"""Finds the training clips that make up nearly all the variance of a tensor, such as those with a fill value.
 
 Standardizing then leaves the other clips alike, and a model learns nothing from the modality. A few extreme clips that
-differ from channel to channel, as with rare words, or that are the end of a long tail, are not meant.
+differ from channel to channel, as with rare words, or that are the end of a long tail, are not meant. Many clips
+count only if each holds one value everywhere: otherwise they may be a class.
 """
 
 import json
@@ -11,7 +12,7 @@ from functools import partial
 
 import numpy as np
 import pyarrow as pa
-from jaxtyping import Float, Int
+from jaxtyping import Bool, Float, Int
 
 from gblend.data.clip_index import ClipIndex
 from gblend.data.clip_memory import ClipMemory
@@ -60,15 +61,61 @@ def find_dominant_clips(
     [7]
     """
     varies = sd != 1.0 if (sd != 1.0).any() else np.ones(len(sd), dtype=bool)  # A constant channel has the sd 1.
-    distances = np.concatenate([np.zeros(0), *(_distances(chunk, mean, sd, varies) for chunk in chunks())])
-    if len(distances) < MIN_CLIPS:
+    parts = [(_distances(chunk, mean, sd, varies), _fill_values(chunk), chunk.steps) for chunk in chunks()]
+    if sum(len(steps) for _, _, steps in parts) < MIN_CLIPS:
         return []
-    order = np.argsort(-distances, kind="stable")[: int(MAX_FRACTION * len(distances)) + 1]
-    gaps = np.flatnonzero(distances[order[:-1]] > MIN_GAP * distances[order[1:]])
-    if not len(gaps):
-        return []
-    far = order[: gaps[-1] + 1]
-    return far.tolist() if _dominate(chunks(), np.isin(np.arange(len(distances)), far)) else []
+    distances, fills, steps = (np.concatenate(each) for each in zip(*parts, strict=True))
+    order = np.argsort(-distances, kind="stable")
+    is_dominant = _are_filled(chunks(), fills, steps) if fills.any() else np.zeros(len(order), dtype=bool)
+    few = order[: int(MAX_FRACTION * len(order)) + 1]
+    if len(gaps := np.flatnonzero(distances[few[:-1]] > MIN_GAP * distances[few[1:]])):
+        is_far = np.isin(np.arange(len(order)), few[: gaps[-1] + 1])
+        if _dominate(chunks(), is_far):
+            is_dominant |= is_far
+    return order[is_dominant[order]].tolist()
+
+
+def _fill_values(chunk: Tensors) -> Float[np.ndarray, " clips"]:
+    """Return the value that each clip holds in all of its several channels and steps; 0 if it has no such value."""
+    values, starts = chunk.values, np.cumsum(chunk.steps) - chunk.steps
+    if values.shape[1] == 1:
+        return np.zeros(len(starts))
+    lowest, highest = np.minimum.reduceat(values.min(axis=1), starts), np.maximum.reduceat(values.max(axis=1), starts)
+    return np.where(lowest == highest, lowest, 0).astype(np.float64)
+
+
+def _are_filled(
+    chunks: Iterable[Tensors], fills: Float[np.ndarray, " clips"], steps: Int[np.ndarray, " clips"]
+) -> Bool[np.ndarray, " clips"]:
+    """Return which clips hold a fill value, if these make up nearly all the variance in most channels."""
+    none = np.zeros(len(fills), dtype=bool)
+    others, highest, are_counts = None, -np.inf, True
+    for values, is_filled in _with_rows_of(chunks, fills != 0):
+        if len(rest := values[~is_filled]):
+            others = Moments.of(rest) if others is None else others.join(Moments.of(rest))
+            highest, are_counts = max(highest, rest.max()), are_counts and _are_counts(rest)
+    if others is None:
+        return none
+    # However many clips hold a value that is nearer, it cannot cause that share of the variance.
+    mean, variance = np.array(others.mean), np.array(others.squares) / others.count
+    reach = np.sqrt(MIN_SHARE / (1 - MIN_SHARE) * variance)[variance > 0]
+    below, above = np.sort(mean[variance > 0] - reach), np.sort(mean[variance > 0] + reach)
+    far_channels = len(below) - np.searchsorted(below, fills, side="right") + np.searchsorted(above, fills)
+    is_far = (fills != 0) & (2 * far_channels > len(reach))
+    if are_counts:  # A mask has only ones in the clips that need no padding.
+        is_far &= (fills < 0) | (fills > highest)
+    if not is_far.any():
+        return none
+
+    def with_clips(moments: Moments, chosen: np.ndarray) -> Moments:
+        if not chosen.any():
+            return moments
+        count, value = int(steps[chosen].sum()), float(np.average(fills[chosen], weights=steps[chosen]))
+        squares = float(steps[chosen] @ (fills[chosen] - value) ** 2)
+        return moments.join(Moments(count=count, mean=(value,) * len(mean), squares=(squares,) * len(mean)))
+
+    others = with_clips(others, (fills != 0) & ~is_far)
+    return is_far if _in_most_channels(others, with_clips(others, is_far)) else none
 
 
 def _distances(chunk: Tensors, mean: np.ndarray, sd: np.ndarray, varies: np.ndarray) -> Float[np.ndarray, " clips"]:
@@ -82,22 +129,37 @@ def _distances(chunk: Tensors, mean: np.ndarray, sd: np.ndarray, varies: np.ndar
 
 def _dominate(chunks: Iterable[Tensors], is_far: np.ndarray) -> bool:
     """Whether some clips make up nearly all the variance in most channels, in which the other clips vary, too."""
-    far, others, first, are_counts = list[np.ndarray](), None, 0, True
-    for chunk in chunks:
-        mask = np.repeat(is_far[first : first + len(chunk.steps)], chunk.steps)
-        first += len(chunk.steps)
-        are_counts = are_counts and bool((chunk.values == np.abs(np.round(chunk.values))).all())
-        far.append(chunk.values[mask])
+    far, others, are_counts = list[np.ndarray](), None, True
+    for values, mask in _with_rows_of(chunks, is_far):
+        are_counts = are_counts and _are_counts(values)
+        far.append(values[mask])
         if not mask.all():
-            moments = Moments.of(chunk.values[~mask])
+            moments = Moments.of(values[~mask])
             others = moments if others is None else others.join(moments)
     assert others is not None, "only a few clips are far"
     values = np.concatenate(far)
-    rest, total = np.array(others.squares), np.array(others.join(Moments.of(values)).squares)
-    dominated = (rest > 0) & (rest <= (1 - MIN_SHARE) * total)
-    if are_counts:  # A long text has more of every word. A fill value is the same in all channels.
-        dominated &= values.max(axis=0) == values.max()
+    # A long text has more of every word. A fill value is the same in all channels.
+    may_count = values.max(axis=0) == values.max() if are_counts else True
+    return _in_most_channels(others, others.join(Moments.of(values)), may_count)
+
+
+def _in_most_channels(others: Moments, of_all: Moments, may_count: np.ndarray | bool = True) -> bool:
+    """Whether the other clips vary in most channels, and have hardly any of their variance."""
+    rest, total = np.array(others.squares), np.array(of_all.squares)
+    dominated = (rest > 0) & (rest <= (1 - MIN_SHARE) * total) & may_count
     return 2 * int(dominated.sum()) > int((total > 0).sum())
+
+
+def _with_rows_of(chunks: Iterable[Tensors], is_chosen: np.ndarray) -> Iterator[tuple[np.ndarray, np.ndarray]]:
+    """Yield the values of each chunk, and which of their rows belong to the chosen clips."""
+    first = 0
+    for chunk in chunks:
+        yield chunk.values, np.repeat(is_chosen[first : first + len(chunk.steps)], chunk.steps)
+        first += len(chunk.steps)
+
+
+def _are_counts(values: np.ndarray) -> bool:
+    return bool((values == np.abs(np.round(values))).all())
 
 
 def dominant_clip_notes(
@@ -108,7 +170,7 @@ def dominant_clip_notes(
     fold: str = "",
     memory: ClipMemory | None = None,
 ) -> list[str]:
-    """Return a sentence for each of some modalities that a few training clips dominate.
+    """Return a sentence for each of some modalities that a few training clips, or those with a fill value, dominate.
 
     Embeddings are left out, because the user cannot correct them. With ``memory``, one process of a machine looks.
     """

@@ -17,7 +17,7 @@ Before the first step:
     source_run.py          loads the model of ``init``
     repeated_windows.py    notes that a run repeats the windows of that source, or its own
     mirrored_classes.py    notes that a flip turns two classes into each other
-    dominant_clips.py      notes that a few clips make up the variance of a modality
+    dominant_clips.py      notes that some clips make up the variance of a modality
     unread_audio.py        notes that a run reads only the start of long clips
     flow_notes.py          notes that an encoder of flow is blind to directions, also for finished runs
     head_regression.py     fits the heads of epoch 0; trained_layers.py names the layers that train after it

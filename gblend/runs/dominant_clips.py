@@ -1,4 +1,4 @@
-"""The note on runs that read a modality which a few training clips dominate (`gblend.data.dominant_clips`)."""
+"""The note on runs that read a modality which some training clips dominate (`gblend.data.dominant_clips`)."""
 
 from gblend.data.dominant_clips import dominant_clip_notes
 from gblend.data.run_data import RunData

@@ -8,6 +8,7 @@ import pytest
 
 import gblend as gb
 from gblend.data.dominant_clips import Tensors, find_dominant_clips
+from tests.support.cases import seeds
 from tests.support.edited_datasets import HERE, ON_FEATURES, Collection
 from tests.support.one_process import write_in_one_process
 
@@ -34,6 +35,14 @@ HARMLESS = {
     "one rare code": lambda random: np.eye(2)[(np.arange(CLIPS) == 3).astype(int)],
     "counts of few words": lambda random: word_counts(random, 20),
     "counts of many words": lambda random: word_counts(random, 2000),
+    "zero padding": lambda random: random.normal(50, 1, (CLIPS, 8)) * (np.arange(CLIPS) % 3 > 0)[:, None],
+    "masks": lambda random: np.arange(40) < np.where(np.arange(CLIPS) % 5, 40, np.arange(CLIPS) // 195 * 39)[:, None],
+    "equal counts": lambda random: random.poisson(1.0, (CLIPS, 2)),
+    "a frequent value among the others": lambda random: np.where(
+        (np.arange(CLIPS) % 2 > 0)[:, None], 3.0, random.normal(size=(CLIPS, 8))
+    ),
+    "a label in all channels": lambda random: np.repeat(random.choice([1, 1000], (CLIPS, 1)), 4, axis=1),
+    "one channel": lambda random: np.where(np.arange(CLIPS) % 2, 100.0, random.normal(size=CLIPS))[:, None],
     "long tails": lambda random: random.lognormal(0, 2, (CLIPS, 16)),
 }
 
@@ -48,6 +57,25 @@ def test_only_clips_with_a_fill_value_are_found(kind, seed):
         filled = sorted(random.choice(CLIPS, 1 + 3 * seed, replace=False).tolist())
         values[filled] = random.choice([-99999, 65535])
         assert found(values) == filled
+
+
+@pytest.mark.parametrize("steps", [1, 3])
+@pytest.mark.parametrize("count", [25, 100, 190])
+@pytest.mark.parametrize("fills", [(-9999,), (-9999, 9999), (255,)])
+def test_any_number_of_clips_with_one_value_everywhere_is_found(fills, count, steps):
+    random = np.random.default_rng(count)
+    values, (usual, *filled) = random.normal(size=(CLIPS, steps, 6)), random.permutation(CLIPS)[: count + 1].tolist()
+    values[filled], values[usual] = random.choice(fills, (count, 1, 1)), 0.5
+    assert found(values.reshape(-1, 6), steps=steps) == sorted(filled)
+
+
+@pytest.mark.parametrize("seed", seeds(20))
+def test_clips_with_one_value_are_found_if_they_cause_95_percent_of_the_variance(seed):
+    random = np.random.default_rng(seed)
+    values, count = np.float32(random.normal(size=(CLIPS, 5))), random.integers(21, 180)
+    values[:count] = random.choice([-1, 1]) * random.uniform(3, 15)
+    shares = 1 - values[count:].var(axis=0) * (CLIPS - count) / (values.var(axis=0) * CLIPS)
+    assert found(values) == (list(range(count)) if np.median(shares) >= 0.95 else [])
 
 
 def test_a_fill_value_counts_in_most_channels_and_in_any_step():
