@@ -319,3 +319,11 @@ def media_fixtures() -> Path:
     if not (FIXTURES / "expected.json").is_file():
         pytest.skip(f"no media fixtures at {FIXTURES}")
     return FIXTURES
+
+
+@pytest.fixture
+def one_process(monkeypatch):
+    """Write the shards in this process, one after another."""
+    from tests.support.one_process import write_in_one_process
+
+    write_in_one_process(monkeypatch)

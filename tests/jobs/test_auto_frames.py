@@ -10,6 +10,7 @@ import pytest
 from PIL import Image
 
 import gblend
+from gblend.embedding.presets import PRESETS
 from tests.support.camera_videos import TEXTURE, passing_object, write_frames
 
 pytestmark = pytest.mark.slow
@@ -35,6 +36,8 @@ def encoders(tmp_path, monkeypatch):
     monkeypatch.syspath_prepend(tmp_path)
     monkeypatch.setattr("gblend.api.auto.MIN_EPOCH_STEPS", 1)
     monkeypatch.setattr("gblend.embedding.presets.STORED_SIDE_PX", 112)
+    # The videos are silent, but `auto` downloads all encoders before it knows that.
+    monkeypatch.setitem(PRESETS, "fast", {name: by for name, by in PRESETS["fast"].items() if by.reads != "waveform"})
     return __import__("frame_encoders")
 
 

@@ -4,17 +4,10 @@ from collections.abc import Callable
 
 import pytest
 
-from tests.support.one_process import write_in_one_process
 from tests.support.paths import SHARED
 from tests.support.small_jobs import write_videos
 
 ANNOTATIONS = SHARED / "fixtures" / "annotations"
-
-
-@pytest.fixture
-def one_process(monkeypatch):
-    """Write the shards in this process, one after another."""
-    write_in_one_process(monkeypatch)
 
 
 @pytest.fixture(scope="session")
