@@ -4,7 +4,6 @@ from collections.abc import Callable, Sequence
 from dataclasses import replace
 
 from gblend.config import TrainConfig
-from gblend.config.versions import LARGE_DATASET_RECIPES
 from gblend.recipes import fine_tuning, ogm, paper, small
 from gblend.recipes.entry import Entry
 from gblend.schemas.task import Task
@@ -54,5 +53,5 @@ def recipe_to_tune(config: TrainConfig) -> TrainConfig:
 
 
 def has_own_name(config: TrainConfig) -> bool:
-    """Whether a configuration is not named as a built-in recipe. Programs had some of these names before gblend."""
-    return config.name not in RECIPES or (config.name in LARGE_DATASET_RECIPES and config.base_recipe != config.name)
+    """Whether a configuration is not named as a built-in recipe."""
+    return config.name not in RECIPES
