@@ -129,7 +129,7 @@ class DatasetInfo:
     counts: dict[str, dict[str, int]]
     """Clips ok, failed and skipped, by split."""
     present: dict[str, dict[str, int]]
-    """Clips that have each modality, by split."""
+    """Clips that have each modality, by split. A count that takes a lost file is left out."""
     versions: dict[str, str]
     """Versions of the libraries that decoded the clips; several if shards differ."""
     columns: dict[str, TensorSpec] = field(default_factory=dict)

@@ -85,6 +85,8 @@ def _log_summary(summary: PreprocessSummary, embedded: dict[str, EmbeddingSource
         command = f"gblend column --data {shlex.quote(summary.out)} --name {name} --values FILE"
         logger.info(f"{clips} lack {name}: run `{command}` with a file that has their tensors")
     for name, source in (embedded | _embedding_sources(summary.out)).items():
+        if name not in summary.present and info is not None and name in info.columns:
+            continue  # It could not be counted, and the note on its lost files has the command.
         count = summary.present.get(name, 0)
         command = source.commands(data=summary.out, name=name)
         if source.column:

@@ -259,11 +259,14 @@ def _has_tensor(files: ShardFiles, info: DatasetInfo, shard: ShardEntry, modalit
     # Read only the flags. The values stay on the disk or in the store.
     flags = files.open(shard.name, file, fields=[opened.schema.get_field_index(flag)])
     try:
-        return flags.read_all()[flag].to_numpy()
+        has = flags.read_all()[flag].to_numpy()
     except (pa.ArrowInvalid, OSError) as error:
         if not files.is_local:
             raise
         raise damaged_file_error(path, f"is damaged ({error})") from None
+    if not has.any():  # Its clips may all be left out, and then no reader would notice zeroed flags.
+        files.require_intact(shard.name, file)
+    return has
 
 
 def require_clips(clips: int, expected: int, path: str) -> None:

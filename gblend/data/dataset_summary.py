@@ -180,7 +180,7 @@ def leaked_labels(data: str, *, seed: int = 0) -> list[str]:
     names = tuple(info.columns)
     clips = open_split(data, info, info.splits[0], (), missing="keep", unlabelled="keep").clips
     clips = clips.take(np.sort(np.random.default_rng(seed).permutation(len(clips))[:SAMPLE]))
-    reader = ClipReader(data, info, names)
+    reader = ClipReader(data, info, names, hashes_tensors=False)
     stored = [
         reader.read_intact(shard, row).columns for shard, row in zip(clips.shards, clips.rows.tolist(), strict=True)
     ]

@@ -108,7 +108,6 @@ class ExportSource:
         """Read the clips of one of the `shards`."""
         index, tasks = self.splits[split], tasks_by_key(self.info.tasks)
         stored = self._files.read_table(index.shards[positions[0]], CLIPS_FILE)
-        self._reader.require_intact_tensors(index.shards[positions[0]])
         times = stored.select(["start_s", "end_s", "duration_s"]).to_pylist()
         for i in positions:
             row = int(index.rows[i])

@@ -1,7 +1,8 @@
 """Reads clips from the files of their shards: from a memory map, or by byte ranges of a store.
 
 `gblend.storage.shard_files` chooses where the bytes come from. Only `pyarrow` parses them, so no object is ever
-unpickled.
+unpickled. Callers check no bytes: a local file of tensors has no index with checksums, so it is hashed here when it is
+first opened.
 """
 
 import threading
@@ -17,6 +18,7 @@ from gblend.data.clip_index import require_clips, require_file
 from gblend.data.stored_clip import AUDIO_SPAN, StoredClip, decode_clip_rows, values_in_row
 from gblend.schemas import DatasetInfo, feature_file
 from gblend.storage.dataset_files import DamagedFileError, damaged_file_error
+from gblend.storage.hashed_files import HashedFiles
 from gblend.storage.mapped_file import ClipBlocks, MappedFile
 from gblend.storage.range_file import RangeFile
 from gblend.storage.shard_files import ClipFile, ShardFiles
@@ -34,7 +36,10 @@ READ_IN_PARTS = ("rgb", "flow", "logmel")
 class ClipReader:
     """Reader of stored clips by shard and row. Every process opens the files that it needs; threads share them."""
 
-    def __init__(self, data: str | ShardFiles, info: DatasetInfo, modalities: tuple[str, ...]) -> None:
+    def __init__(
+        self, data: str | ShardFiles, info: DatasetInfo, modalities: tuple[str, ...], *, hashes_tensors: bool = True
+    ) -> None:
+        """A look at a few clips turns ``hashes_tensors`` off, because it would then read most of the dataset."""
         self.files = ShardFiles(data) if isinstance(data, str) else data
         self.files.expect(info)
         self.modalities = modalities
@@ -42,6 +47,9 @@ class ClipReader:
         self.info = info
         self._clips = {shard.name: shard.clips for shard in info.shards}
         self._open = _OpenFiles(self.files)
+        self._hashed: HashedFiles | None = None
+        if hashes_tensors and self.files.is_local and info.columns.keys() & set(modalities):
+            self._hashed = HashedFiles([*self._clips], [*map(feature_file, info.columns)])
         self._accepted: dict[str, pa.Schema] = {}
         """The last schema of each modality that was checked."""
         self.damaged: dict[tuple[str, str], str] = {}
@@ -86,12 +94,6 @@ class ClipReader:
             except DamagedFileError as error:
                 self.damaged[shard, name] = str(error)
         return rows
-
-    def require_intact_tensors(self, shard: str) -> None:
-        """Check a shard's local files of the custom modalities, for a job that reads all its clips one by one."""
-        for name in self.modalities:
-            if name in self.info.columns:
-                self.files.require_intact(shard, feature_file(name))
 
     def clip_of(
         self, shard: str, rows: Mapping[str, pa.RecordBatch], blocks: Mapping[str, ClipBlocks] | None = None
@@ -156,6 +158,8 @@ class ClipReader:
         return self._open.get(shard, file, lambda: self._open_and_check(shard, file, modality))
 
     def _open_and_check(self, shard: str, file: str, modality: str) -> ClipFile:
+        if self._hashed is not None and modality in self.info.columns:
+            self.files.require_intact(shard, file, self._hashed)
         path, opened = self.files.path(shard, file), self.files.open_clips(shard, file)
         if (schema := opened.schema) is not self._accepted.get(modality):
             require_file(schema, modality, self.info, path)

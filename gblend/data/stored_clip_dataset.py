@@ -10,6 +10,7 @@ from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from concurrent.futures import Future
 from dataclasses import replace
 from functools import partial
+from itertools import product
 from typing import Any, LiteralString, Protocol, runtime_checkable
 
 import numpy as np
@@ -247,11 +248,12 @@ class StoredClipDataset(Dataset):
                 self._inputs[name] = None if memory is None else memory.inputs(name, self.columns[name])
         return {name: inputs for name in self.modalities if (inputs := self._inputs[name]) is not None}
 
-    def require_intact_tensors(self) -> None:
-        """Check the local files of the custom modalities, which have no index by which a window could be checked."""
-        if self.columns:
-            for shard in self.index.shards.counts():
-                self.reader.require_intact_tensors(shard)
+    def open_tensor_files(self) -> None:
+        """Open the local files of the custom modalities that are not in memory, which batches would open later."""
+        names = [name for name in self._others() if name in self.columns]
+        if names and self.reader.files.is_local:
+            for shard, name in product(self.index.shards.counts(), names):
+                self.reader.file(shard, name)
 
     def memory_bytes(self) -> int:
         """Estimate the memory that all clips of the dataset take, from the first clip that has each modality."""

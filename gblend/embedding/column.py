@@ -17,7 +17,7 @@ from gblend.embedding.column_values import OtherValuesError, Tensors, read_tenso
 from gblend.embedding.finished_dataset import FinishedDataset, has_intact_file
 from gblend.errors import InputError
 from gblend.pipelines.shards.shard_writer import write_modalities
-from gblend.pipelines.shards.tensors import columns_of, kept_columns, tensor_table
+from gblend.pipelines.shards.tensors import columns_of, tensor_table
 from gblend.pipelines.tensor_files import PART_BYTES, TensorColumn
 from gblend.process.logs import PROGRESS
 from gblend.schemas.layout import CLIPS_FILE, ShardDone, feature_file
@@ -31,7 +31,7 @@ from gblend.storage.urls import check_url
 logger = logging.getLogger(PROGRESS)
 
 
-__all__ = ["ColumnConfig", "ColumnSummary", "add_column", "columns_of", "kept_columns"]
+__all__ = ["ColumnConfig", "ColumnSummary", "add_column", "columns_of"]
 
 
 @dataclass(frozen=True, kw_only=True, slots=True)

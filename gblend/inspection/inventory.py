@@ -1,7 +1,7 @@
 """Counts what a dataset contains: clips per split and class, missing clips, file sizes, and differences between splits.
 
 All clips are counted, but video and audio are measured on a sample (`gblend.inspection.media_statistics`). File
-sizes come from the storage, not from the dataset's own documents.
+sizes come from the storage, and from the dataset's own documents only if it lists none.
 """
 
 from collections.abc import Collection, Mapping
@@ -25,11 +25,12 @@ from gblend.pipelines.shards.found_shards import FoundShards, find_shards, forme
 from gblend.pipelines.shards.plan_restoring import lost_file_notes
 from gblend.schemas import SPLITS, DatasetInfo, Task, feature_file
 from gblend.schemas.heads import tasks_by_key
-from gblend.schemas.layout import CLIPS_FILE, DONE_FILE
-from gblend.storage.dataset_files import DamagedFileError, lost_files, read_dataset_info
-from gblend.storage.files import Store, open_fs, with_retries
+from gblend.schemas.layout import CLIPS_FILE, DONE_FILE, ShardDone
+from gblend.storage.dataset_files import DamagedFileError, lost_files, read_dataset_info, read_done
+from gblend.storage.files import Store
 from gblend.storage.rows_in_use import count_removed, removed_note
 from gblend.storage.shard_files import ShardFiles
+from gblend.storage.store_errors import DeniedError
 from gblend.storage.tensor_specs import with_columns_in_use
 
 
@@ -52,8 +53,8 @@ class SplitCounts:
     """Total duration of the clips."""
     duration_s: Mapping[str, float]
     """Minimum, median, mean and maximum duration of a clip. Empty without clips."""
-    present: dict[str, int]
-    """Clips that have each modality."""
+    present: dict[str, int | None]
+    """Clips that have each modality; None if only a missing or damaged file could tell."""
     silent: int
     """Clips whose audio is zero, or nearly zero, throughout."""
     still: int
@@ -87,7 +88,7 @@ class Storage:
     files: int
     bytes: int
     clips: int | None
-    """Number of clips in these files. None for ``other``."""
+    """Number of clips in these files. None for ``other``, and if it is not known."""
 
     @property
     def bytes_per_clip(self) -> float | None:
@@ -155,8 +156,10 @@ def take_inventory(data: str) -> Inventory:
     """Read the documents, every ``clips.arrow``, the sizes of all files, and a sample of the clips of every split."""
     info, summary = read_dataset_info(data), summarize_dataset(data, with_texts=True)
     filled = info.splits
-    found = find_shards(Store(data), info)
-    lost = _find_lost_files(data, info, found)
+    found = _list_shards(data, info)
+    documents = _read_documents(data, info, found)
+    lost = _find_lost_files(data, info, documents)
+    former = [] if found is None else [name for name in found.former if name not in lost]
     intact = [name for name in info.columns if not any(feature_file(name) in files for files in lost.values())]
     modalities = tuple(name for name in info.stored_modalities if name in intact or name not in info.columns)
     indexes = {
@@ -174,16 +177,18 @@ def take_inventory(data: str) -> Inventory:
         for split in SPLITS
         if split in filled or split in info.counts
     )
+    has_sizes = found is not None and not Store(data).is_web
+    sizes = _listed_sizes(data) if has_sizes else _documented_sizes(documents, lost)
     return Inventory(
         summary=summary,
         splits=splits,
         classes=classes,
-        storage=_measure_storage(data, info, indexes),
+        storage=_measure_storage(info, indexes, sizes),
         media=media,
         drifts=tuple(drift for pair in pairs for drift in _compare_splits(pair, classes, columns, media)),
         shared_groups={pair: len(indexes[pair[0]].groups.shared_with(indexes[pair[1]].groups)) for pair in pairs},
         notes=(
-            *lost_file_notes(data, {shard: (found.present.get(shard), files) for shard, files in lost.items()}),
+            *lost_file_notes(data, {shard: (documents[shard], files) for shard, files in lost.items()}),
             *(note[0].lower() + note[1:-1] for note in wrong_color_notes(data, info, info.stored_modalities)),
             *_contradictions(info, summary, splits),
             *_clips_to_drop(info, indexes),
@@ -191,19 +196,35 @@ def take_inventory(data: str) -> Inventory:
             *_name_leaks(indexes),
             *leaked_labels(data),
             *([removed_note(removed)] if (removed := count_removed(info)) else []),
-            *([former_note(former)] if (former := [name for name in found.former if name not in lost]) else []),
+            *([former_note(former)] if former else []),
         ),
     )
 
 
-def _find_lost_files(data: str, info: DatasetInfo, found: FoundShards) -> dict[str, set[str]]:
+def _list_shards(data: str, info: DatasetInfo) -> FoundShards | None:
+    """Return the shards that the store lists; None if it allows only reading, as a public bucket may."""
+    try:
+        return find_shards(Store(data), info)
+    except DeniedError:
+        return None
+
+
+def _read_documents(data: str, info: DatasetInfo, found: FoundShards | None) -> dict[str, ShardDone | None]:
+    """Return ``done.json`` of the dataset's shards. A web server may send files that it does not list."""
+    store, names = Store(data), [shard.name for shard in info.shards]
+    listed = {} if found is None else found.present
+    documents = ShardFiles(data).map(lambda name: listed.get(name) or read_done(store, name), names)
+    return dict(zip(names, documents, strict=True))
+
+
+def _find_lost_files(data: str, info: DatasetInfo, documents: Mapping[str, ShardDone | None]) -> dict[str, set[str]]:
     """Return the missing and damaged files of every shard. Files of tensors have no index, so local ones are read."""
     store, files = Store(data), ShardFiles(data)
 
     def of_shard(shard: str) -> set[str]:
-        if (done := found.present.get(shard)) is None:
+        if (done := documents[shard]) is None:
             names = map(feature_file, info.stored_modalities)
-            lost = {name for name in names if store.size(f"{shard}/{name}") is None}
+            lost = {name for name in names if store.info(f"{shard}/{name}") is None}
             return lost | {DONE_FILE} if info.index else lost  # Readers need none, so other programs may write none.
         lost = set(lost_files(store, shard, done))
         for file in {*map(feature_file, info.columns)} - lost:
@@ -256,9 +277,11 @@ def _count_split(split: str, info: DatasetInfo, index: ClipIndex | None, columns
     )
 
 
-def _count_present(info: DatasetInfo, split: str, present: Mapping[str, np.ndarray], name: str) -> int:
-    """Count the clips that have a modality. Without its files, that is the number in ``dataset.json``."""
-    return int(present[name].sum()) if name in present else info.present.get(split, {}).get(name, 0)
+def _count_present(info: DatasetInfo, split: str, present: Mapping[str, np.ndarray], name: str) -> int | None:
+    """Count the clips that have a modality. Without its files, that is the number in ``dataset.json``, if any."""
+    if name in present:
+        return int(present[name].sum())
+    return info.present.get(split, {}).get(name) if split in info.splits else 0
 
 
 def _count_classes(key: str, task: Task, indexes: Mapping[str, ClipIndex]) -> ClassCounts:
@@ -278,20 +301,34 @@ def _count_classes(key: str, task: Task, indexes: Mapping[str, ClipIndex]) -> Cl
     )
 
 
-def _measure_storage(data: str, info: DatasetInfo, indexes: Mapping[str, ClipIndex]) -> tuple[Storage, ...]:
-    """Add up the sizes of all files in the directory. Files of shards that ``dataset.json`` lacks are ``other``."""
-    root = open_fs(data)[1]
-    files = with_retries(data, lambda fs, path: fs.find(path, detail=True))
+def _listed_sizes(data: str) -> dict[str, int]:
+    return {name: details["size"] for name, details in Store(data).find_details().items()}
+
+
+def _documented_sizes(documents: Mapping[str, ShardDone | None], lost: Mapping[str, Collection[str]]) -> dict[str, int]:
+    """Return the sizes of the intact files of shards, for a store that lists no files or no sizes."""
+    return {
+        f"{shard}/{file}": size
+        for shard, done in documents.items()
+        for file, size in ({} if done is None else done.sizes).items()
+        if file not in lost[shard]
+    }
+
+
+def _measure_storage(
+    info: DatasetInfo, indexes: Mapping[str, ClipIndex], files: Mapping[str, int]
+) -> tuple[Storage, ...]:
+    """Add up the sizes of some files. Those of shards that ``dataset.json`` lacks are ``other``."""
     kinds = {feature_file(name): name for name in info.stored_modalities} | {CLIPS_FILE: "clips"}
     shards = {shard.name for shard in info.shards}
     sizes: dict[str, list[int]] = {name: [] for name in (*info.stored_modalities, "clips", "other")}
-    for path, details in files.items():
-        shard, _, file = path[len(root.rstrip("/")) + 1 :].rpartition("/")
-        sizes[kinds.get(file, "other") if shard in shards else "other"].append(details["size"])
-    clips: dict[str, int] = {
-        name: sum(_count_present(info, split, index.present, name) for split, index in indexes.items())
-        for name in info.stored_modalities
-    }
+    for path, size in files.items():
+        shard, _, file = path.rpartition("/")
+        sizes[kinds.get(file, "other") if shard in shards else "other"].append(size)
+    clips: dict[str, int | None] = {}
+    for name in info.stored_modalities:
+        counts = [_count_present(info, split, index.present, name) for split, index in indexes.items()]
+        clips[name] = None if None in counts else sum(filter(None, counts))
     clips["clips"] = sum(map(len, indexes.values()))
     return tuple(
         Storage(name=name, files=len(of_kind), bytes=sum(of_kind), clips=clips.get(name))

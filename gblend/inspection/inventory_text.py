@@ -88,7 +88,8 @@ def _splits(inventory: Inventory) -> list[str]:
     for split in inventory.splits:
         lengths = [f"{split.duration_s[name]:.2f} s" if split.duration_s else "" for name in ("min", "median", "max")]
         numbers = [split.ok, split.failed, split.skipped, split.shards, split.groups]
-        flags = [*(split.present[name] for name in modalities), split.silent, split.still]
+        present = ("?" if split.present[name] is None else split.present[name] for name in modalities)
+        flags = [*present, split.silent, split.still]
         rows.append([split.split, *map(str, numbers), duration_text(split.seconds), *lengths, *map(str, flags)])
     shown = [i for i, title in enumerate(titles) if title not in of_media or _has_media(inventory)]
     return _indented([titles[i] for i in shown], [[row[i] for i in shown] for row in rows])

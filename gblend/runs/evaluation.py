@@ -165,7 +165,6 @@ def open_evaluation(
         memory=ClipMemory(files, info, None if loader is None else loader.memory_bytes),
         views=views,
     ).with_windows_of(inputs.features)
-    clips.require_intact_tensors()
     if findings is None:
         leaks = evaluation_leaks(
             trained.directory,

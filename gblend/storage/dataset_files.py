@@ -6,14 +6,17 @@
 import hashlib
 import os
 import shlex
-from collections.abc import Mapping
-from dataclasses import dataclass
-from functools import lru_cache
+from collections.abc import Mapping, Sequence
+from dataclasses import dataclass, replace
+from functools import lru_cache, partial
 
+import numpy as np
 import pyarrow as pa
 import pyarrow.parquet as pq
+from jaxtyping import Bool
 
 from gblend.errors import InputError
+from gblend.process.threads import map_in_threads
 from gblend.schemas.checks import require_columns
 from gblend.schemas.embedding_source import EmbeddingSource, SpeechSource
 from gblend.schemas.features import STORED_MODALITIES
@@ -26,11 +29,14 @@ from gblend.schemas.layout import (
     SHARD_LEDGER_FILE,
     DatasetInfo,
     ShardDone,
+    feature_file,
     feature_name,
 )
 from gblend.schemas.shard_specs import SPEECH_KEY
-from gblend.schemas.tables import LEDGER_SCHEMA
+from gblend.schemas.tables import LEDGER_SCHEMA, pc
 from gblend.storage.files import Store
+from gblend.storage.open_file import RemoteFile
+from gblend.storage.store_errors import DeniedError
 
 HINT = "rerun `gblend preprocess`"
 """Hint for missing or damaged documents and tables."""
@@ -38,20 +44,71 @@ HINT = "rerun `gblend preprocess`"
 ARROW_END = b"ARROW1"
 """The last bytes of every Arrow IPC file."""
 
+UNKNOWN_SIZE = 0
+"""Size in ``done.json`` of a file that was lost together with it. No Arrow file is complete with this size."""
+
 
 class DamagedFileError(InputError):
     """A file of a shard is missing or damaged. Work that does not need the file goes on without it."""
 
 
 def read_dataset_info(data: str) -> DatasetInfo:
-    """Read ``dataset.json``. A directory without this file is not a finished dataset."""
+    """Read ``dataset.json``. A directory without this file is not a finished dataset.
+
+    A custom modality has a count of 0 in all splits only if the shards confirm that no clip in use has it.
+    """
     path, stored = f"{data.rstrip('/')}/{DATASET_FILE}", Store(data).read(DATASET_FILE)
     if stored is None:
         raise InputError(f"{path} does not exist: {data} is not a finished dataset; {HINT}")
     try:
-        return DatasetInfo.loads(stored.decode(), what=path)
+        info = DatasetInfo.loads(stored.decode(), what=path)
     except UnicodeDecodeError as error:
         raise InputError(f"{path} is damaged ({error}); {HINT}") from None
+    for name in info.columns if info.present else ():
+        if not any(counts.get(name) for counts in info.present.values()):
+            info = _with_confirmed_absence(data, info, name, stored)
+    return info
+
+
+def _with_confirmed_absence(data: str, info: DatasetInfo, name: str, stored: bytes) -> DatasetInfo:
+    """Set the counts of a modality to 0 if no clip in use has it, and otherwise leave them open.
+
+    By default, runs leave out what no clip has. But release 0.17.0 counted the clips of a missing file as 0.
+    """
+    try:
+        is_absent = not _is_in_use(data, name, stored)
+    except (InputError, DeniedError, PermissionError):  # A job that needs the file names it.
+        is_absent = False
+    own = {name: 0} if is_absent else {}
+    present = {split: {m: n for m, n in counts.items() if m != name} | own for split, counts in info.present.items()}
+    return replace(info, present=present)
+
+
+@lru_cache(maxsize=16)
+def _is_in_use(data: str, name: str, stored: bytes) -> bool:
+    """Whether a clip in use has a custom modality. ``stored`` is ``dataset.json``, which changes with the answer."""
+    info, store = DatasetInfo.loads(stored.decode(), what=DATASET_FILE), Store(data)
+    rows: dict[str, Sequence[int]] = {shard.name: range(shard.clips) for shard in info.shards if shard.clips}
+    if info.annotations:
+        table = read_annotations_table(data, info.annotations, columns=["ledger.status", "ledger.shard", "ledger.row"])
+        used = table.filter(pc.equal(table["ledger.status"], "ok"))
+        groups = used.group_by("ledger.shard", use_threads=False).aggregate([("ledger.row", "list")])
+        rows = dict(zip(groups["ledger.shard"].to_pylist(), groups["ledger.row_list"].to_pylist(), strict=True))
+    documents = map_in_threads(
+        partial(read_done, store), [*rows], title=f"search for {name}", unit="shards", threads=store.listing_threads
+    )
+    return any(
+        rows_with_tensor(store, shard, done, name)[rows[shard]].any()
+        for shard, done in zip(rows, documents, strict=True)
+    )
+
+
+def rows_with_tensor(store: Store, shard: str, done: ShardDone | None, name: str) -> Bool[np.ndarray, " rows"]:
+    """Return which rows of a shard have a custom modality; a `DamagedFileError` if only a lost file could tell."""
+    file = feature_file(name)
+    if done is not None and done.present.get(name) in (0, done.clips) and done.sizes.get(file) != UNKNOWN_SIZE:
+        return np.full(done.clips, done.present[name] > 0)
+    return read_shard_table(store, shard, file, done)[f"has_{name}"].to_numpy()
 
 
 def find_dataset_info(data: str) -> DatasetInfo | None:
@@ -113,6 +170,8 @@ def lost_files(store: Store, shard: str, done: ShardDone) -> frozenset[str]:
 
 def is_complete(store: Store, name: str, size: int) -> bool:
     """Whether an Arrow file has its size, and on a disk also its end: some tools reserve the space before they copy."""
+    if store.is_web:
+        return _is_served(store, name, size)
     if not store.is_local:
         return store.size(name) == size
     try:
@@ -123,6 +182,16 @@ def is_complete(store: Store, name: str, size: int) -> bool:
         return False
     except PermissionError:  # A user may be denied a modality.
         return os.path.getsize(store.path(name)) == size
+
+
+def _is_served(store: Store, name: str, size: int) -> bool:
+    """A web server need not state a size, and some state 0 until they send the file. Its readers check the rest."""
+    if (info := store.info(name)) is None:
+        return False
+    if info["size"]:
+        return info["size"] == size
+    with RemoteFile(store, name, block_size=0) as file:
+        return bool(file.read_chunk(1))
 
 
 def read_shard_table(store: Store, name: str, file: str, done: ShardDone | None = None) -> pa.Table:
@@ -137,7 +206,7 @@ def read_shard_table(store: Store, name: str, file: str, done: ShardDone | None 
     if done is None and store.is_local:
         done = read_done(store, name)
     if done is not None and file in done.checksums and hashlib.sha256(data).hexdigest() != done.checksums[file]:
-        raise damaged_file_error(path)
+        raise checksum_error(path, done.checksums[file])
     try:
         return pa.ipc.open_file(data).read_all()
     except (pa.ArrowInvalid, OSError) as error:
@@ -152,6 +221,13 @@ def missing_file_error(path: str) -> DamagedFileError:
 def damaged_file_error(path: str, problem: str = "is damaged: it has other bytes than were stored") -> DamagedFileError:
     """Return the error for a damaged file of a shard. Its intact clips may have no video, so it must not be deleted."""
     return DamagedFileError(f"{path} {problem}; move this file away and {_remedy_at(path)}")
+
+
+def checksum_error(path: str, sha256: str) -> DamagedFileError:
+    """Return the error for a file that does not have its checksum. That is empty beside `UNKNOWN_SIZE`."""
+    if sha256:
+        return damaged_file_error(path)
+    return DamagedFileError(f"{path} has no checksum, because it was missing when its {DONE_FILE} was made; {HINT}")
 
 
 def _remedy_at(path: str) -> str:

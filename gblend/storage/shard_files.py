@@ -10,7 +10,7 @@ index of a local file. Without an index, its ``done.json`` must still have that 
 plain ``ShardFiles(data)`` reads remote record batches unchecked, which suits a look at a few clips.
 
 Local bytes are checked as they are read: clips by the index of their file, if it has one, and a file that is read whole
-by its SHA-256.
+by its SHA-256. So is a file of tensors, which has no index, when `gblend.data.shard_reader` opens it.
 """
 
 import hashlib
@@ -33,6 +33,7 @@ from gblend.storage.dataset_files import (
     BegunDataset,
     IndexedFile,
     changed_dataset_error,
+    checksum_error,
     damaged_file_error,
     missing_file_error,
     read_dataset_index,
@@ -41,6 +42,7 @@ from gblend.storage.dataset_files import (
     require_done,
 )
 from gblend.storage.files import REQUESTS_IN_FLIGHT, Store, is_local
+from gblend.storage.hashed_files import HashedFiles
 from gblend.storage.mapped_file import KeptIndexes, MappedFile, MappedIndex
 from gblend.storage.open_file import open_file
 from gblend.storage.range_file import RangeFile, request_pool
@@ -180,8 +182,11 @@ class ShardFiles:
         # Only ``file://`` and ``~`` need a `Store`, which takes longer than mapping the file.
         return Store(path).root if ":" in path or path.startswith("~") else path
 
-    def require_intact(self, shard: str, file: str) -> None:
-        """Check the SHA-256 of a local file, unless this process has. Without ``done.json``, it may be unknown."""
+    def require_intact(self, shard: str, file: str, shared: HashedFiles | None = None) -> None:
+        """Check the SHA-256 of a local file, unless this process has, or one of those that have ``shared``.
+
+        A file that has changed since is checked again. Without ``done.json``, its SHA-256 may be unknown.
+        """
         if not self.is_local:
             return
         try:
@@ -189,10 +194,15 @@ class ShardFiles:
         except InputError:
             return
         path, (contents, status) = self.path(shard, file), self._map(shard, file)
-        if _intact.get(path) != _version(status, sha256):
+        version = _version(status, sha256)
+        if shared is not None and shared.has(shard, file, version):
+            return
+        if _intact.get(path) != version:
             if hashlib.sha256(memoryview(contents)).hexdigest() != sha256:
-                raise damaged_file_error(path)
-            _intact[path] = _version(status, sha256)
+                raise checksum_error(path, sha256)
+            _intact[path] = version
+        if shared is not None:
+            shared.add(shard, file, version)
 
     def _map(self, shard: str, file: str) -> tuple[pa.Buffer, os.stat_result]:
         contents, status = self._map_unchecked(shard, file)

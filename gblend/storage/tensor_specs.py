@@ -20,7 +20,7 @@ from gblend.schemas.layout import DatasetInfo, ShardDone, feature_file
 from gblend.schemas.tables import pc
 from gblend.schemas.tensor import MOST_STEPS, TensorForm, TensorSpec
 from gblend.storage.channel_statistics import Moments
-from gblend.storage.dataset_files import DamagedFileError, read_done
+from gblend.storage.dataset_files import UNKNOWN_SIZE, DamagedFileError, checksum_error, read_done
 from gblend.storage.files import Store
 from gblend.storage.rows_in_use import UsedRows, rows_in_use
 from gblend.storage.shard_files import ShardFiles
@@ -96,7 +96,9 @@ def summarize_used(
     """Sum up the clips in use, with the moments of the training clips. A modality that none has is left out."""
     files, summaries = ShardFiles.by_checked_ranges(data), {}
     for name in names:
-        stored = _stored_summaries(done, name)
+        stored, file = _stored_summaries(done, name), feature_file(name)
+        if unknown := [shard for shard in stored if shard in used and done[shard].sizes.get(file) == UNKNOWN_SIZE]:
+            raise checksum_error(files.path(unknown[0], file), "")  # Its summary is that of no clips.
         form = next(iter(stored.values())).form
 
         def of_shard(shard: str, name: str = name, stored: Any = stored) -> tuple[TensorSummary, TensorSummary]:

@@ -48,7 +48,6 @@ def _decode_shard(
     task: dict[str, Any], data: str, info: DatasetInfo, modalities: tuple[str, ...]
 ) -> Iterator[dict[str, Any]]:
     reader = ClipReader(ShardFiles.by_checked_ranges(data), info, modalities)
-    reader.require_intact_tensors(task["shard"])
     for position, row in pickle.loads(task["clips"]).items():
         stored = reader.read_rows(task["shard"], position, modalities)
         # Ray reads when the rows are used, which may be long after the driver has listed them.

@@ -50,12 +50,18 @@ from gblend.schemas.tables import (
     SPLITS,
     annotations_schema,
     has_modality,
+    ledger_of,
     manifest_schema,
     pc,
 )
 from gblend.schemas.tensor import MOST_STEPS, TensorSpec
-from gblend.storage.dataset_files import DamagedFileError, read_shard_table
-from gblend.storage.files import Store
+from gblend.storage.dataset_files import (
+    UNKNOWN_SIZE,
+    DamagedFileError,
+    read_annotations_table,
+    read_shard_table,
+    rows_with_tensor,
+)
 from gblend.storage.rows_in_use import UsedRows, rows_in_use, rows_of_ledger
 from gblend.storage.tensor_specs import (
     is_shortened,
@@ -139,7 +145,7 @@ def finalize_dataset(dataset_plan: DatasetPlan, tally: Tally, *, wall_s: float) 
         logger.warning(f"note: {name} has up to {steps} steps, and models see every clip {shortened}")
     added, incomplete = unchanged_columns(done, dataset_plan.info)
     done = add_missing_files(store, done, {**of_files, **added})
-    columns = {**of_files, **kept_columns(store, done)}
+    columns = {**of_files, **kept_columns(done)}
     annotations = b""
     if features.rules.always_stores_annotations or not _is_told_by_shards(dataset_plan, tally):
         annotations = _to_parquet(_join_annotations(manifest, ledger))
@@ -149,7 +155,7 @@ def finalize_dataset(dataset_plan: DatasetPlan, tally: Tally, *, wall_s: float) 
         features=features,
         shards=tuple(ShardEntry(split=plan.split, name=plan.name, clips=done[plan.name].clips) for plan in plans),
         counts=counts,
-        present=_count_present(dataset_plan, done, tuple(columns)),
+        present=_count_present(dataset_plan, done, tuple(columns), ledger),
         versions=_library_versions(done.values()),
         columns=columns,
         columns_in_use=bool(of_files) and are_in_use,
@@ -185,7 +191,9 @@ def finalize_dataset(dataset_plan: DatasetPlan, tally: Tally, *, wall_s: float) 
         failed=tally.status["failed"],
         reasons=dict(tally.reasons),
         present={
-            name: sum(split[name] for split in info.present.values()) for name in (*features.modalities, *of_files)
+            name: sum(split[name] for split in info.present.values())
+            for name in (*features.modalities, *of_files)
+            if all(name in split for split in info.present.values())
         },
         lost_columns=tuple(sorted(((columns_of(done) | former_columns) - set(columns)) | set(incomplete))),
         incomplete_columns=incomplete,
@@ -296,38 +304,56 @@ def _note_copies(ledger: pa.Table, dataset_plan: DatasetPlan) -> pa.Table:
 
 
 def _count_present(
-    dataset_plan: DatasetPlan, done: dict[str, ShardDone], columns: tuple[str, ...]
+    dataset_plan: DatasetPlan, done: dict[str, ShardDone], columns: tuple[str, ...], ledger: pa.Table
 ) -> dict[str, dict[str, int]]:
+    """Count the clips that have each modality, by split.
+
+    Where that takes a missing or damaged file, a split with the same clips keeps its count. Any other has none, and
+    readers look into the files.
+    """
     store, features = dataset_plan.store, dataset_plan.features
     splits = pc.index_in(dataset_plan.manifest.table["split"].combine_chunks(), value_set=pa.array(SPLITS)).to_numpy()
     names: tuple[str, ...] = (*features.modalities, *columns)
     present = {split: dict.fromkeys(names, 0) for split in SPLITS if (splits == SPLITS.index(split)).any()}
+    unknown = defaultdict[str, set[str]](set)
     for plan in dataset_plan.shards:
-        used = plan.positions >= 0
-        if used.all() and (splits[plan.positions] == SPLITS.index(plan.split)).all():
+        used, document = plan.positions >= 0, done[plan.name]
+        is_described = all(document.sizes.get(feature_file(name)) != UNKNOWN_SIZE for name in columns)
+        if is_described and used.all() and (splits[plan.positions] == SPLITS.index(plan.split)).all():
             for name in names:
-                present[plan.split][name] += done[plan.name].present[name]
+                present[plan.split][name] += document.present[name]
             continue
-        stored = pc.equal(
-            read_shard_table(store, plan.name, SHARD_LEDGER_FILE, done[plan.name])["status"], "ok"
-        ).to_numpy()
-        clips = read_shard_table(store, plan.name, CLIPS_FILE, done[plan.name])
+        stored = pc.equal(read_shard_table(store, plan.name, SHARD_LEDGER_FILE, document)["status"], "ok").to_numpy()
+        clips, of_rows = read_shard_table(store, plan.name, CLIPS_FILE, document), splits[plan.positions[stored]]
         masks = {name: np.array(has_modality(clips, name, features), dtype=bool) for name in features.modalities}
-        masks |= {name: _has_tensor(store, plan.name, done[plan.name], name) for name in columns}
+        for name in columns:
+            try:
+                masks[name] = rows_with_tensor(store, plan.name, document, name)
+            except DamagedFileError:  # A job that reads the modality reports it.
+                for index in np.unique(of_rows[used[stored]]):
+                    unknown[SPLITS[index]].add(name)
         for name, has in masks.items():
-            for index in splits[plan.positions[stored]][used[stored] & has]:
+            for index in of_rows[used[stored] & has]:
                 present[SPLITS[index]][name] += 1
+    for split, of_split in unknown.items():
+        kept = _counts_of_same_clips(dataset_plan, ledger, split)
+        present[split] = {name: count for name, count in present[split].items() if name not in of_split}
+        present[split] |= {name: kept[name] for name in of_split if name in kept}
     return present
 
 
-def _has_tensor(store: Store, shard: str, done: ShardDone, name: str) -> np.ndarray:
-    """Return which rows have a tensor. Those of a damaged file count as none, so that readers look for themselves."""
-    if done.present[name] in (0, done.clips):
-        return np.full(done.clips, done.present[name] > 0)
-    try:
-        return read_shard_table(store, shard, feature_file(name), done)[f"has_{name}"].to_numpy()
-    except DamagedFileError:  # A job that reads the modality reports it.
-        return np.zeros(done.clips, dtype=bool)
+def _counts_of_same_clips(dataset_plan: DatasetPlan, ledger: pa.Table, split: str) -> dict[str, int]:
+    """Return the counts of a split before this job, if it had the same rows of the same shards."""
+    old = dataset_plan.info
+    if old is None or not old.annotations:
+        return {}
+
+    def rows_of(table: pa.Table) -> pa.Table:
+        chosen = table.filter(pc.and_(pc.equal(table["split"], split), pc.equal(table["status"], "ok")))
+        return chosen.select(["shard", "row"]).sort_by([("shard", "ascending"), ("row", "ascending")])
+
+    before = ledger_of(read_annotations_table(dataset_plan.store.url, old.annotations))
+    return old.present.get(split, {}) if rows_of(before).columns == rows_of(ledger).columns else {}
 
 
 def _count_wrong_colors(done: Mapping[str, ShardDone], used: Mapping[str, UsedRows]) -> int:

@@ -40,6 +40,7 @@ from gblend.schemas.shard_specs import (
 from gblend.schemas.tables import LEDGER_SCHEMA, PRESENCE_COLUMNS, ledger_of, pc
 from gblend.schemas.tensor import TensorForm
 from gblend.storage.dataset_files import (
+    UNKNOWN_SIZE,
     DamagedFileError,
     lost_files,
     read_annotations_table,
@@ -50,9 +51,6 @@ from gblend.storage.files import Store
 from gblend.storage.tensor_specs import no_tensors, summarize_rows
 from gblend.storage.upgrades import notes_by_row, with_notes
 from gblend.storage.wrong_colors import WRONG_COLORS_KEY, has_h264
-
-UNKNOWN_SIZE = 0
-"""Size in ``done.json`` of a file that was lost together with it. No Arrow file is complete with this size."""
 
 
 def with_lost_documents(store: Store, info: DatasetInfo | None, found: FoundShards) -> dict[str, ShardDone]:
@@ -66,7 +64,31 @@ def with_lost_documents(store: Store, info: DatasetInfo | None, found: FoundShar
             others = {shard.name: documents[shard.name] for shard in info.shards if shard.name in documents}
             done = _make_done(store, info, entry, others)
             documents[entry.name] = replace(done, specs=done.specs | _place_spec(info, at, others))
+    for entry in info.shards:
+        if entry.name in documents:
+            documents[entry.name] = _with_returned_files(store, info, entry, documents)
     return documents
+
+
+def _with_returned_files(
+    store: Store, info: DatasetInfo, entry: ShardEntry, documents: Mapping[str, ShardDone]
+) -> ShardDone:
+    """Describe the files of custom modalities that were missing when ``done.json`` was made again, and are back."""
+    done = documents[entry.name]
+    unknown = [name for name in info.columns if done.sizes.get(feature_file(name)) == UNKNOWN_SIZE]
+    names = [name for name in unknown if store.info(f"{entry.name}/{feature_file(name)}") is not None]
+    if not names:
+        return done
+    others = {shard.name: documents[shard.name] for shard in info.shards if shard.name in documents}
+    made, files = _make_done(store, info, entry, others), [*map(feature_file, names)]
+    return replace(
+        done,
+        present=done.present | {name: made.present[name] for name in names},
+        fingerprints=done.fingerprints | {name: made.fingerprints[name] for name in names},
+        specs=done.specs | {name: made.specs[name] for name in names},
+        sizes=done.sizes | {file: made.sizes[file] for file in files},
+        checksums=done.checksums | {file: made.checksums[file] for file in files},
+    )
 
 
 def read_shards(store: Store, info: DatasetInfo | None, documents: Mapping[str, ShardDone]) -> dict[str, FinishedShard]:

@@ -203,11 +203,8 @@ def add_missing_files(store: Store, done: dict[str, ShardDone], columns: dict[st
     return complete
 
 
-def kept_columns(store: Store, shards: dict[str, ShardDone]) -> dict[str, TensorSpec]:
-    """Return the custom modalities that all of these finished shards have with the same values, by name.
-
-    No file of ``store`` is read, because an incomplete copy may lack it.
-    """
+def kept_columns(shards: dict[str, ShardDone]) -> dict[str, TensorSpec]:
+    """Return the custom modalities that all of these finished shards have with the same values, by name."""
     documents = list(shards.values())
     return {
         name: TensorSpec.from_json(documents[0].specs[name]["column"])

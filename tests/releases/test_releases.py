@@ -41,7 +41,7 @@ OLDEST, *BETWEEN, NEWEST = FORMATS
 CHANGED_DEFAULTS = json.loads((ROOT / "tests/changed_defaults.json").read_text())
 
 REMOVED_FLAGS = set()
-REMOVED_NAMES = set()
+REMOVED_NAMES = {"gblend.embedding.column.kept_columns"}
 """What the newest release documents, and the changelog has an upgrade step for. Each release empties both."""
 
 flags_today = functools.cache(interface.flags)
