@@ -1,6 +1,6 @@
 """Which attributes of a custom class override a method of its base class. Only names and signatures decide that.
 
-Base classes get new methods with every release, so older custom code may use their names for helpers and fields.
+Code that uses the name of such a method for anything else is refused before it trains. Its stored runs still load.
 """
 
 import difflib
@@ -31,26 +31,41 @@ def overrides(code: object, base: type, name: str) -> bool:
     return value.__func__ is not original and _takes_arguments_of(value.__func__, original)
 
 
-def callback(code: object, base: type, name: str) -> Callable[..., Any]:
-    """Return a bound method: the override, or that of ``base`` if the object uses the name for something else."""
-    return getattr(code, name) if overrides(code, base, name) else getattr(base, name).__get__(code)
+def require_signatures(code: object, base: type) -> None:
+    """Raise `InputError` if an attribute has the name of a method of ``base``, and cannot be called like that."""
+    for name, original in _methods_of(base).items():
+        value = getattr(code, name)
+        is_inherited = getattr(value, "__func__", None) is original
+        if not (is_inherited or (callable(value) and _binds(value, original, skipped=1))):
+            expected = ", ".join(_parameters(original))
+            raise InputError(f"{type(code).__name__}.{name} must take the arguments ({expected}); {IF_HELPER}")
+
+
+def _methods_of(base: type) -> dict[str, Callable[..., Any]]:
+    return {name: value for name, value in vars(base).items() if inspect.isfunction(value) and name[0] != "_"}
 
 
 @cache
 def _takes_arguments_of(function: Callable[..., Any], original: Callable[..., Any]) -> bool:
+    return _binds(function, original, skipped=0)
+
+
+def _binds(function: Callable[..., Any], original: Callable[..., Any], *, skipped: int) -> bool:
+    """Whether a function takes the arguments of ``original``, without the first ``skipped`` ones."""
     parameters = signature_of(original).parameters
     keywords = {name: None for name, each in parameters.items() if each.kind is each.KEYWORD_ONLY}
+    positional = [None] * (len(parameters) - len(keywords) - skipped)
     try:
-        signature_of(function, follow_wrapped=False).bind(*[None] * (len(parameters) - len(keywords)), **keywords)
-    except TypeError:
+        signature_of(function, follow_wrapped=False).bind(*positional, **keywords)
+    except (TypeError, ValueError):  # A bound method that does not even take `self` has no signature.
         return False
     return True
 
 
 def check_overrides(code: object, base: type) -> None:
-    """Warn of attributes that are named like a method of ``base``, and that gblend does not call.
+    """Apply `require_signatures`, and warn of methods that look like callbacks, and that gblend does not call.
 
-    With nearly the name of such a method and exactly its parameters, that is an `InputError`.
+    With nearly the name of a method of ``base`` and exactly its parameters, that is an `InputError`.
 
     >>> class Base:
     ...     def after_backward(self, model): ...
@@ -61,14 +76,12 @@ def check_overrides(code: object, base: type) -> None:
         ...
     gblend.errors.InputError: gblend never calls Mine.after_backwards; rename it to after_backward, or, if it is ...
     """
-    known = {name: value for name, value in vars(base).items() if inspect.isfunction(value) and name[0] != "_"}
+    require_signatures(code, base)
+    known = _methods_of(base)
     classes = [each for each in reversed(type(code).__mro__) if each is not base and issubclass(each, base)]
     defined = {name: value for each in classes for name, value in vars(each).items() if name[0] != "_"}
     for name in sorted(defined.keys() - getattr(code, "__dataclass_fields__", {}).keys()):
         value, own = defined[name], f"{type(code).__name__}.{name}"
-        if name in known and value is not known[name] and not overrides(code, base, name):
-            expected = f"{base.__name__}.{name}({', '.join(_parameters(known[name]))})"
-            logger.warning(f"warning: {own} does not override {expected}; give it that signature, or, {IF_HELPER}")
         if hasattr(base, name) or not inspect.isfunction(value):
             continue
         if meant := difflib.get_close_matches(name, known.keys() - defined, 1, MISSPELT_FROM):

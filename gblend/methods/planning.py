@@ -5,7 +5,7 @@ from dataclasses import fields
 
 from gblend.config import BlendConfig, TrainConfig
 from gblend.config.blend_config import ROBUST
-from gblend.config.overrides import callback, check_overrides, overrides
+from gblend.config.overrides import check_overrides, overrides, require_signatures
 from gblend.config.roles import Role, names_with
 from gblend.config.settings import change_epochs, changes_of, check_later, config_at, settings_to_repeat
 from gblend.errors import InputError
@@ -123,6 +123,7 @@ def check_methods(
         if name not in allowed and not is_custom(name):
             usable = ", ".join(each for each in allowed if each not in unusable)
             raise InputError(f"unknown method {name!r}; allowed here: {usable}")
+        check_overrides(find_method(name), Method)
     _require_read(methods, config, recipe)
     if config.modality_dropout not in (0, recipe and recipe.modality_dropout) and not has_fused_head(methods):
         raise InputError(f"modality_dropout is for the fused head, which {', '.join(methods)} lack; leave it out")
@@ -140,7 +141,6 @@ def check_methods(
         _check_mixup(name, own, tasks)
         for epoch in (0, *change_epochs(own)):
             config_at(own, epoch).blend.check_heads(len(modalities) + 1)
-        check_overrides(method, Method)
         try:
             method.check(own, modalities, tasks)
         except ValueError as error:  # What `Method.check` is documented to raise.
@@ -190,7 +190,7 @@ def needing_holdout(
 
     def needs(method: Method) -> bool:
         if not has_begun:
-            return callback(method, Method, "needs_holdout")(config) or fits_predictor(method, config)
+            return method.needs_holdout(config) or fits_predictor(method, config)
         is_overridden = overrides(method, Method, "needs_holdout")
         return method.needs_holdout(config) if is_overridden else declares_holdout(method, config)
 
@@ -280,10 +280,12 @@ def needed_runs(run: RunSpec, modalities: Sequence[str], config: TrainConfig) ->
 def with_needed_runs(runs: Sequence[RunSpec], modalities: Sequence[str], config: TrainConfig) -> list[RunSpec]:
     """Add the prerequisites of the given runs.
 
-    Each run is listed once, after its prerequisites.
+    Each run is listed once, after its prerequisites. Every plan begins here, so a method that gblend cannot call is an
+    `InputError` here.
     """
     ordered: dict[RunSpec, None] = {}
     for run in runs:
+        require_signatures(find_method(run.method), Method)
         needed = with_needed_runs([*needed_runs(run, modalities, config).values()], modalities, config)
         ordered |= dict.fromkeys([*needed, run])
     return list(ordered)

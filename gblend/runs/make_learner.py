@@ -20,7 +20,7 @@ from gblend.runs.source_run import Start, start_model
 from gblend.schemas.heads import FUSED
 from gblend.training.feature_pass import fit_pooling
 from gblend.training.optimizer import make_optimizer
-from gblend.training.step_hooks import StepHook, check_hook
+from gblend.training.step_hooks import StepHook
 from gblend.training.train_state import Learner
 
 logger = logging.getLogger(__name__)
@@ -58,7 +58,6 @@ def make_learner(
     for hook in hooks:
         if not isinstance(hook, StepHook):
             raise InputError(f"method {method.name}: step_hooks must return instances of gblend.StepHook, got {hook!r}")
-        check_hook(hook)
     if hooks and method.estimates_weights and (method.probe_epochs(config) or needed) and distributed.rank() == 0:
         logger.warning(
             f"note: the probes of {method.name} train without its hooks; augment with --input.transforms or "

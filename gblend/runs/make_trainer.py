@@ -9,6 +9,7 @@ from typing import TypedDict
 import torch
 
 from gblend.config import ComputeConfig, TrainConfig
+from gblend.config.overrides import check_overrides
 from gblend.config.settings import Settings
 from gblend.config.versions import former_rules, unchosen_settings, version_of
 from gblend.data.annotations import release_annotations
@@ -28,6 +29,7 @@ from gblend.runs.saver import RunSaver
 from gblend.runs.step_monitor import StepMonitor
 from gblend.runs.trainer import Trainer
 from gblend.scoring.compared_by import chosen_metric
+from gblend.training.step_hooks import StepHook
 from gblend.training.train_state import TrainState
 
 
@@ -106,9 +108,9 @@ def make_trainer(run: RunSetup, parts: TrainerParts, *, compute: ComputeConfig, 
     method = find_method(run.spec.method)
     version = version_of(run.stored)
     data = run.data
-    for clips in (data.train, data.heldout, *data.splits.values()):
+    for clips in data.splits.values():
         if isinstance(clips, StoredClipDataset):
-            clips.require_intact_tensors()
+            clips.open_tensor_files()  # Otherwise a fault in the test split would show only after the training.
     seed = run.spec.seed
     fresh_head = None
     if isinstance(method, Average):
@@ -118,6 +120,9 @@ def make_trainer(run: RunSetup, parts: TrainerParts, *, compute: ComputeConfig, 
             method, data, run.config, run.needed, seed=seed, compute=compute, device=device, settings_version=version
         )
         state = TrainState(learners=[learner])
+        if "saver" in parts:  # Any other trainer only opens the checkpoint of a stopped run, and calls no hook.
+            for hook in learner.hooks:
+                check_overrides(hook, StepHook)
     return (AverageTrainer if isinstance(method, Average) else Trainer)(
         data=data,
         spec=run.spec,

@@ -12,7 +12,6 @@ from collections.abc import Callable, Mapping
 from dataclasses import dataclass, field, replace
 
 from gblend.config import TrainConfig
-from gblend.config.overrides import callback
 from gblend.data.batches import passes_per_epoch, steps_per_epoch
 from gblend.estimation.probes import Probes
 from gblend.methods import Method, find_method
@@ -66,7 +65,7 @@ def branch_epochs(method: str, config: TrainConfig, *, modalities: int, probe_sh
     found = find_method(method)
     config = found.configure(config)
     own = (found.count_models(modalities) + found.solver_epochs(config)) * config.epochs
-    own += callback(found, Method, "final_epochs")(config)
+    own += found.final_epochs(config)
     return own + (modalities + 1) * probe_share * found.probe_epochs(config)
 
 
@@ -85,7 +84,7 @@ def network_epochs(method: str, config: TrainConfig, *, modalities: int, probe_s
     probes_step = 1.0 if config.blend.probes == "spread" else PROBES_STEP
     return (
         config.epochs * (found.step_time(modalities) + found.solver_epochs(config))
-        + callback(found, Method, "final_epochs")(config)
+        + found.final_epochs(config)
         + probes_step * probe_share * found.probe_epochs(config)
         + REFIT_STEP * (config.blend.refit_epochs if found.heads == "all" else 0)
     )

@@ -5,7 +5,6 @@ from dataclasses import replace
 
 from torch import Tensor
 
-from gblend.config.overrides import callback
 from gblend.errors import InputError
 from gblend.training.hook_arguments import ForwardPass
 from gblend.training.step_hooks import StepHook, overriding
@@ -56,7 +55,7 @@ class HookLosses:
 
 def _loss_of(hook: StepHook, method: str, argument: object, **keywords: object) -> Tensor | None:
     """Return the loss of a hook; None if it is a plain number or nothing, which has no gradient."""
-    loss = callback(hook, StepHook, method)(argument, **keywords)
+    loss = getattr(hook, method)(argument, **keywords)
     if not isinstance(loss, Tensor):
         return None
     if loss.numel() != 1:

@@ -1,14 +1,12 @@
 """Step hooks: what a method changes in the training. Its methods are called in the order below."""
 
-import inspect
 from collections.abc import Iterable, Mapping
 
 import torch
 from torch import Tensor
 
-from gblend.config.overrides import IF_HELPER, check_overrides, overrides
+from gblend.config.overrides import overrides
 from gblend.data.batches import Batch
-from gblend.errors import InputError
 from gblend.networks.model import BlendModel
 from gblend.training.hook_arguments import Epoch, ForwardPass, Step
 
@@ -60,27 +58,6 @@ class StepHook:
         """Change the gradients, after the last backward pass. ``noise`` is in the same state on every worker."""
 
 
-CALLBACKS = tuple(name for name, value in vars(StepHook).items() if inspect.isfunction(value) and name[0] != "_")
-
-
 def overriding(hooks: Iterable[StepHook], name: str) -> list[StepHook]:
     """Return the hooks that override a method."""
     return [hook for hook in hooks if overrides(hook, StepHook, name)]
-
-
-def check_hook(hook: StepHook) -> None:
-    """Raise `InputError` for a callback that gblend cannot call."""
-    for name in CALLBACKS:
-        if _is_mistake(hook, name):
-            expected = ", ".join(inspect.signature(getattr(StepHook, name)).parameters)
-            raise InputError(f"{type(hook).__name__}.{name} must take the arguments ({expected}); {IF_HELPER}")
-    check_overrides(hook, StepHook)
-
-
-def _is_mistake(hook: StepHook, name: str) -> bool:
-    value = getattr(hook, name)
-    if inspect.ismethod(value):
-        return value.__func__ is not getattr(StepHook, name) and not overrides(hook, StepHook, name)
-    # None switches a callback off, and a hook's own settings may have any name.
-    is_setting = name in vars(hook) or name in getattr(hook, "__dataclass_fields__", {})
-    return not (callable(value) or value is None or is_setting)

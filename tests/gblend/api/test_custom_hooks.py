@@ -1,11 +1,13 @@
 """What a custom hook gets and changes, and how its mistakes reach the user."""
 
 import importlib
+import inspect
 import json
 import logging
 import sys
 import textwrap
 import traceback
+from dataclasses import replace
 from types import ModuleType
 
 import numpy as np
@@ -13,7 +15,9 @@ import pytest
 import torch
 
 import gblend as gb
+from gblend.config.overrides import check_overrides
 from gblend.jobs.cli import main
+from tests.support.edited_datasets import stop_after
 from tests.support.feature_tables import CLASSES, noisy_vectors, write_features
 from tests.support.trained_runs import assert_same_parameters, history_of, parameters
 
@@ -300,23 +304,51 @@ def test_a_wrong_signature_is_refused_beside_right_ones(data, lab):
         gb.fit(data, CONFIG, out="run", method=method, compute=HERE)
 
 
-def test_settings_and_none_under_the_names_of_callbacks_are_not_called(data, lab, tmp_path):
-    hooks = """
-        from dataclasses import make_dataclass
-        from gblend.training.step_hooks import CALLBACKS
-        class Attributes(gb.StepHook):
-            def __init__(self, value):
-                vars(self).update(dict.fromkeys(CALLBACKS, value))
-        Fields = make_dataclass("Fields", [(name, int, 3) for name in CALLBACKS], bases=(gb.StepHook,), slots=True)
-        class Loss(gb.StepHook):
-            def after_forward(self, forward): return forward.logits["a"].square().mean()
-        class Off(Loss):
-            after_forward = None
-        """
-    method = lab(hooks, method=METHOD.replace("Hook()", "Attributes(None), Attributes(True), Fields(), Off()"))
-    gb.fit(data, CONFIG, out="run", method=method, compute=HERE)
-    gb.fit(data, CONFIG, out="plain", method="equal", compute=HERE)
-    assert_same_parameters(tmp_path / "run", tmp_path / "plain")
+@pytest.mark.parametrize("base", [gb.StepHook, gb.Method])
+@pytest.mark.parametrize("value", [None, 3, lambda: 0, staticmethod(lambda: 0), lambda self, *, other: 0])
+def test_nothing_else_may_have_the_name_of_a_callback(base, value):
+    names = [name for name, each in vars(base).items() if inspect.isfunction(each) and name[0] != "_"]
+    for name in names:
+        with_attribute = base()
+        vars(with_attribute)[name] = value
+        for code in (type("Mine", (base,), {name: value})(), with_attribute):
+            with pytest.raises(gb.InputError, match=rf"\.{name} must take the arguments \(self"):
+                check_overrides(code, base)
+        check_overrides(type("Mine", (base,), {name: staticmethod(lambda *_, **__: 0)})(), base)
+
+
+@pytest.mark.parametrize(
+    "method",
+    [
+        "class Mine(gb.Method):\n    def needs_holdout(self): return False",
+        "class Mine(gb.Method):\n    def prerequisites(self): return {}",
+        "class First(gb.Method):\n    final_epochs = 2\n"
+        "class Mine(gb.Method):\n    def prerequisites(self, modalities, config): return {'first': First()}",
+    ],
+)
+def test_a_method_with_a_wrong_signature_is_refused_before_any_run(method, data, lab, tmp_path):
+    with pytest.raises(gb.InputError, match="must take the arguments"):
+        gb.compare(data, CONFIG, out="runs", methods=["equal", lab("", method=method)], seeds=[0], compute=HERE)
+    assert not list(tmp_path.glob("runs/**/config.json"))
+
+
+@pytest.mark.slow
+def test_runs_with_code_that_is_now_refused_load_score_and_predict(data, lab, monkeypatch):
+    method = lab("class Hook(gb.StepHook):\n    before_step = None\n", method=METHOD + "    memory_bytes = 3\n")
+    compute = replace(HERE, checkpoint_every=1)
+    with monkeypatch.context() as as_before:
+        for module in ("config.overrides", "methods.planning"):
+            as_before.setattr(f"gblend.{module}.require_signatures", lambda *_: None)
+        as_before.setattr(importlib.import_module("my_lab").Mine, "memory_bytes", lambda *_: 0)
+        scores = gb.fit(data, CONFIG, out="finished", method=method, compute=compute).scores
+        with pytest.raises(KeyboardInterrupt):
+            gb.fit(data, CONFIG, out="stopped", method=method, compute=compute, after_epoch=stop_after(2))
+    assert gb.load_run("finished").scores == scores
+    for name in ("finished", "stopped"):
+        run = gb.load_run(name)
+        run.evaluate(compute=HERE)
+        clips = gb.ClipDataset(data, split="test")
+        assert gb.load_network(run.path)(clips.collate([clips[0]])["inputs"]) is not None
 
 
 def test_a_method_may_have_a_helper_with_nearly_the_name_of_a_callback(data, lab):

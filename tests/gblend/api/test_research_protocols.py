@@ -121,17 +121,13 @@ class ProbedOnAllClips(OnAllClips, Probed):
     pass
 
 
-@dataclass(frozen=True)
-class WithLaterNames(gb.Method):
-    """`Method` has had methods with these names only since 0.4.0."""
-
-    final_epochs: int = 1
-    needs_holdout: str = "mine"
+class Undeclared(gb.Method):
+    pass
 
 
 @pytest.mark.parametrize(
     ("method", "predictor", "held_out"),
-    [(Probed, "fused", 36), (WithLaterNames, "fused", 36), (OnAllClips, "fused", 0), (OnAllClips, "stack", 36)],
+    [(Probed, "fused", 36), (Undeclared, "fused", 36), (OnAllClips, "fused", 0), (OnAllClips, "stack", 36)],
 )
 def test_a_custom_method_has_holdout_clips_unless_it_needs_none(method, predictor, held_out, without_val, tmp_path):
     run = gb.fit(without_val, CONFIG.with_settings({"predict_by": predictor}), method=method, out=tmp_path)
@@ -147,8 +143,8 @@ def test_weights_are_never_estimated_on_training_clips(without_val, tmp_path):
 def test_a_custom_method_that_began_on_all_clips_keeps_them(without_val, tmp_path, monkeypatch):
     with monkeypatch.context() as as_in_0_4_0:
         as_in_0_4_0.setattr(gb.Method, "needs_holdout", lambda self, config: False)
-        gb.compare(without_val, CONFIG, methods=[WithLaterNames], seeds=[0], out=tmp_path)
-    runs = gb.compare(without_val, CONFIG, methods=[WithLaterNames], seeds=[0, 1], out=tmp_path).runs
+        gb.compare(without_val, CONFIG, methods=[Undeclared], seeds=[0], out=tmp_path)
+    runs = gb.compare(without_val, CONFIG, methods=[Undeclared], seeds=[0, 1], out=tmp_path).runs
     assert [result_of(run)["train_clips"] for run in runs if run.method != "linear"] == [180, 180]
 
 
