@@ -69,14 +69,14 @@ def check_edit_without_files(clips, draw, name, edit):
 
 
 @pytest.mark.parametrize("seed", seeds(1))
-@pytest.mark.parametrize("edit", ["move", pytest.param("remove", marks=pytest.mark.release)])
+@pytest.mark.parametrize("edit", ["move", pytest.param("remove", marks=pytest.mark.slow)])
 def test_an_edit_without_the_files_of_a_column(one_process, tmp_path, edit, seed):
     draw = random.Random(seed)
     owners = [first + at for first in range(0, 16, 4) for at in draw.sample(range(4), draw.randint(1, 3))]
     check_edit_without_files(with_column(tmp_path, owners), draw, "size", edit)
 
 
-@pytest.mark.release
+@pytest.mark.slow
 @pytest.mark.parametrize("seed", seeds(1))
 def test_an_edit_without_the_files_of_an_embedding(one_process, tmp_path, seed):
     clips = Collection(tmp_path, sizes=(8, 4, 4))

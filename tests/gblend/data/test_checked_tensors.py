@@ -93,7 +93,7 @@ def test_a_spawned_process_shares_what_it_has_hashed_and_a_pickle_does_not():
 
 def test_zeroed_flags_do_not_pass_for_clips_without_the_modality(one_process, tmp_path):
     clips = Collection(tmp_path, has_videos=False)
-    clips.add(depth=np.float32([1, 2]))
+    clips.add(depth=np.array([1, 2], np.float32))
     clips.store()
     file = clips.data / "train/00002/depth.arrow"
     stored = file.read_bytes()

@@ -72,7 +72,7 @@ def test_any_number_of_clips_with_one_value_everywhere_is_found(fills, count, st
 @pytest.mark.parametrize("seed", seeds(20))
 def test_clips_with_one_value_are_found_if_they_cause_95_percent_of_the_variance(seed):
     random = np.random.default_rng(seed)
-    values, count = np.float32(random.normal(size=(CLIPS, 5))), random.integers(21, 180)
+    values, count = random.normal(size=(CLIPS, 5)).astype(np.float32), random.integers(21, 180)
     values[:count] = random.choice([-1, 1]) * random.uniform(3, 15)
     shares = 1 - values[count:].var(axis=0) * (CLIPS - count) / (values.var(axis=0) * CLIPS)
     assert found(values) == (list(range(count)) if np.median(shares) >= 0.95 else [])
