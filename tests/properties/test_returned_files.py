@@ -43,7 +43,7 @@ def read_by_default(data):
 def check_edit_without_files(clips, draw, name, edit):
     copy = shutil.copytree(clips.data, clips.root / "copy")
     files = sorted(copy.glob(f"*/*/{name}.arrow"))
-    lost = {file: file.read_bytes() for file in draw.sample(files, draw.choice([1, len(files)]))}
+    lost = {file: file.read_bytes() for file in draw.sample(files, len(files) - draw.randint(0, 1))}
     for file in lost:
         file.unlink()
     some = [f"clip{number:02}" for number in (draw.randrange(8), draw.randrange(8, 12), draw.randrange(12, 16))]
