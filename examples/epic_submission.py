@@ -25,7 +25,6 @@ import pandas as pd
 import gblend as gb
 from gblend.data.choose_window import Views
 from gblend.data.run_data import RunData, join_clips, load_run_data
-from gblend.methods import method_of_row
 from gblend.results.selection import select_scores
 from gblend.runs.evaluation_files import clip_scores_path, evaluation_path, read_evaluation
 from gblend.runs.finished_runs import read_run
@@ -194,7 +193,7 @@ def read_predictions(predictions: Path, annotations: Path) -> tuple[pd.DataFrame
 
 def val_predictions(comparison: gb.Comparison, data: str) -> dict[str, Path]:
     """Return the files of the runs by their directories, all with the windows that the comparison's table has."""
-    runs = [read_run(run.path) for run in comparison.runs if not method_of_row(run.method).is_ensemble]
+    runs = [read_run(run.path) for run in comparison.runs]
     windows = select_scores(runs, data=data).windows.get("val", Views())
     files = {run.directory: Path(clip_scores_path(evaluation_path(run.directory, "val", windows))) for run in runs}
     if not all(file.exists() for file in files.values()):

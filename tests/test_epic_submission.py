@@ -169,14 +169,14 @@ def test_a_comparison_gives_a_row_for_each_method_also_after_its_dataset_has_mov
     gb.preprocess(gb.Manifest.from_table(path, videos=path), out=tmp_path / "data")
     config = gb.recipes.features().with_settings({"epochs": 1, "min_epoch_steps": 0})
     comparison = tmp_path / "comparison"
-    gb.compare(tmp_path / "data", config, methods=["naive", "equal"], seeds=[0, 1], out=comparison)
+    gb.compare(tmp_path / "data", config, methods=["equal", "ensemble"], seeds=[0, 1], out=comparison)
     with pytest.raises(SystemExit, match="not all runs are evaluated on val"):
         example.main(comparison, annotations)
     evaluated = (tmp_path / "data").rename(tmp_path / "evaluated")
     gb.load_comparison(comparison).evaluate(split="val", data=evaluated)
 
     rows = example.compare_methods(gb.load_comparison(comparison), annotations)
-    assert set(rows.index) == {"naive", "equal", "linear"}
+    assert set(rows.index) == {"equal", "ensemble", "uni:pose", "uni:sound", "linear"}
     for method, row in rows.iterrows():
         scores = [run.scores["val"] for run in gb.load_comparison(comparison).runs if run.method == method]
         assert (row["overall", "action"], row["runs", ""]) == (pytest.approx(np.mean(scores)), 2)

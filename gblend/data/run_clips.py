@@ -188,6 +188,18 @@ def by_holdout_unit(index: ClipIndex, blend: BlendConfig) -> ClipIndex:
 def choose_heldout(pool: ClipIndex, blend: BlendConfig) -> Bool[np.ndarray, " clips"]:
     """Return the mask of V among the clips of the training split."""
     pool = by_holdout_unit(pool, blend)
+    try:
+        return _choose_heldout(pool, blend)
+    except InputError:
+        if blend.holdout_by == "group":
+            raise
+        raise InputError(
+            f"cannot hold out {blend.holdout_share:.0%} of {len(pool)} clips in whole videos, of which there are "
+            f"{len(pool.groups.counts())}; use another blend.holdout_share, or --blend.holdout-by group"
+        ) from None
+
+
+def _choose_heldout(pool: ClipIndex, blend: BlendConfig) -> Bool[np.ndarray, " clips"]:
     limit, seed = blend.holdout_limit(len(pool)), blend.holdout_seed
     groups, is_heldout = pool.groups.codes(), np.zeros(len(pool), bool)
     if not limit or not groups.any():

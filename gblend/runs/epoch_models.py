@@ -61,7 +61,10 @@ def set_aside(run: str, positions: Sequence[Position]) -> None:
         name = epoch_directory(run, position).rpartition("/")[2]
         store.change(f"{folder}/{name}", make_parent)
         store.move(name, f"{folder}/{name}")
-    logger.warning(f"note: {run} trains epochs again, so their former models have moved to {store.url}/{folder}")
+    logger.warning(
+        f"note: {run} trains epochs again, so their former models have moved to {store.url}/{folder}; give that place "
+        "as --init to work that has started from one"
+    )
 
 
 def can_keep_epochs(method: Method) -> bool:

@@ -25,6 +25,7 @@ from gblend.runs.identity.dataset_location import DatasetLocation, find_dataset,
 from gblend.runs.identity.leaks import seen_by_sources
 from gblend.runs.identity.run_files import identifying_settings, read_result
 from gblend.runs.make_trainer import RunSetup, make_trainer
+from gblend.runs.run_state import read_records
 from gblend.runs.source_copy import find_source_copy
 from gblend.runs.trained_network import network_config
 from gblend.runs.upgrades import state_to_resume
@@ -33,6 +34,7 @@ from gblend.storage.dataset_files import read_dataset_info
 from gblend.storage.documents import read_object, write_json
 from gblend.storage.files import exists
 from gblend.storage.outputs import require_writable_file
+from gblend.training.train_state import without_prefix
 
 logger = logging.getLogger(__name__)
 
@@ -64,6 +66,8 @@ def last_checkpoint(directory: str, *, data: str = "", lasting: bool = False) ->
             "copy the whole directory"
         )
     epoch, step = state["lesson.position"]
+    if without_prefix(state, "refit") and (kept_epoch := read_records(state).kept_epoch) is not None:
+        epoch = kept_epoch  # The training has ended with the model of that epoch.
     out = epoch_directory(directory, (epoch, step))
     stored = read_object(f"{out}/{CONFIG_FILE}") if exists(f"{out}/{RESULT_FILE}") else None
     if stored is not None and read_result(f"{out}/{RESULT_FILE}").is_kept_epoch:

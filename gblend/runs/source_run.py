@@ -84,9 +84,11 @@ def _load_start(data: RunData, config: TrainConfig, *, seed: int) -> Start:
         return Start(model=model)
     loaded = transfer(model, source.model, modalities=shared, rows=class_rows(data.tasks.values(), source.inputs.tasks))
     if not (loaded.encoders or loaded.partial_encoders):
+        files = config.model.weight_files()
+        other_cause = f"set {' and '.join(files)} to None" if files else "leave out flags that change the model"
         raise InputError(
             f"--init {config.init}: none of its encoders ({', '.join(source.model.modalities)}) fits one of this run "
-            f"({', '.join(data.modalities)}); use its modalities, and leave out flags that change the model"
+            f"({', '.join(data.modalities)}); use its modalities, and {other_cause}"
         )
     return Start(model=model, source=source, loaded=loaded)
 

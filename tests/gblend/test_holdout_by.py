@@ -65,6 +65,11 @@ def test_a_search_on_the_holdout_set_has_its_errors_over_the_unit(data, tmp_path
     assert len(np.unique(list(search.scored_clips(config).groups))) == count
 
 
+def test_a_share_that_is_less_than_a_video_is_refused_with_the_other_unit(data):
+    with pytest.raises(gb.InputError, match=r"in whole videos, of which there are 24; .* --blend.holdout-by group"):
+        gb.load_run_data(data, epic(holdout_share=0.01))
+
+
 def test_work_of_the_last_release_keeps_its_holdout_set(data, tmp_path):
     former = Path(gb.fit(data, epic(holdout_by="group"), method="naive", out=tmp_path / "former").path)
     settings = json.loads((former / "config.json").read_text()) | {"settings_version": 12}

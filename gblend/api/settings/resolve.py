@@ -155,7 +155,7 @@ def resolve_settings(
         traced = with_stored_network(traced)
     traced = _without_unused_weights(traced, is_of_run=bool(stored and stored.is_of_run))
     if stored and traced.config.init:
-        traced = without_replaced_weights(traced, begun, info, data)
+        traced = without_replaced_weights(traced, begun, info, data, own_init=preset.init)
     weights = traced.config.model.visual_weights
     trained = None
     if begun or reads_weights:

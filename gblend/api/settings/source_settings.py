@@ -36,36 +36,58 @@ OTHER_ENCODERS = "model.encoders.other"
 WEIGHT_READERS = {"model.visual_weights": {"rgb", "flow"}, "model.audio_weights": {"logmel"}}
 """The modalities whose built-in encoders start from each file of weights."""
 
+TRUNK_LAYOUTS = {
+    "model.visual_weights": [
+        *(f"model.visual_{name}" for name in ("block", "depth", "layers", "residual", "width")),
+        "model.r2plus1d_middle",
+    ],
+    "model.audio_weights": [f"model.audio_{name}" for name in ("stem", "depth", "layers", "residual", "width")],
+}
+"""The settings that decide the shapes of the parameters in each file."""
 
-def without_replaced_weights(traced: TracedConfig, begun: dict[str, Any], info: DatasetInfo, data: str) -> TracedConfig:
+
+def without_replaced_weights(
+    traced: TracedConfig, begun: dict[str, Any], info: DatasetInfo, data: str, *, own_init: str
+) -> TracedConfig:
     """Drop the weight files of a stored recipe for the modalities of a source run that the command itself names.
 
-    Begun work keeps its files, and so does a recipe that brings its own source run.
+    Begun work keeps its files. So does a recipe or schedule that is repeated with its ``own_init``.
     """
     config = traced.config
     files = [name for name in config.model.weight_files() if traced.origin(name) in (Origin.DEFAULT, Origin.RECIPE)]
     if begun:
         return traced.set({Origin.BEGUN: {name: None for name in files if begun.get(name, "") is None}})
-    if not files or traced.origin("init") is not Origin.USER:
+    if not files or (own_init and absolute(own_init) == absolute(config.init)):
         return traced
     run = read_run(_source_directory(absolute(config.init), begun, data))
-    branches, inputs = branches_of(run.result.heads), stored_inputs(run.directory)
-    of_source = {*branches}
-    if FUSED in branches:
-        of_source |= {*(inputs.modalities if inputs else run.config["modalities"] or info.modalities)}
-    from_files = config.model.with_weight_file(config.modalities or resolve_modalities(info, ()))
-    replaced = []
-    for name in files:
-        readers = WEIGHT_READERS[name].intersection(from_files)
-        if readers <= of_source:
-            replaced.append(name)
-        elif shared := readers & of_source:
-            logger.warning(
-                f"note: --init has no {min(readers - shared)}, so the recipe's {name} stay, also for {min(shared)}; to "
-                f"start {min(shared)} from --init, add --{name.replace('_', '-')} None"
-            )
+    replaced = [name for name in files if _replaces_file(run, name, traced, info)]
     # A source that is still training may have a newer checkpoint by the next look.
     return traced.set({traced.origin("init"): {"init": run.directory}, Origin.SOURCE: dict.fromkeys(replaced)})
+
+
+def _replaces_file(run: FinishedRun, setting: str, traced: TracedConfig, info: DatasetInfo) -> bool:
+    """Whether a source run has all encoders that would start from a file. If it has some, a note says why they stay."""
+    config, stored = traced.config, with_defaults(run.config)
+    of_source = {*branches_of(run.result.heads)}
+    if FUSED in of_source:
+        inputs = stored_inputs(run.directory)
+        of_source |= {*(inputs.modalities if inputs else stored["modalities"] or info.modalities)}
+    from_files = config.model.with_weight_file(config.modalities or resolve_modalities(info, ()))
+    readers = WEIGHT_READERS[setting].intersection(from_files)
+    if readers and readers.isdisjoint(of_source):
+        return False
+    source = find_method(run.result.method).configure(network_config(stored))
+    chosen = [name for name in TRUNK_LAYOUTS[setting] if readers and not traced.is_open(name)]
+    if others := [name for name in chosen if setting_of(config, name) != setting_of(source, name)]:
+        logger.warning(f"note: the encoder of --init has another {others[0]}, so the recipe's {setting} stay")
+        return False
+    if lacking := readers - of_source:
+        shared = min(readers & of_source)
+        logger.warning(
+            f"note: --init has no {min(lacking)}, so the recipe's {setting} stay, also for {shared}; to start {shared} "
+            f"from --init, add --{setting.replace('_', '-')} None"
+        )
+    return not lacking
 
 
 def with_source_run(

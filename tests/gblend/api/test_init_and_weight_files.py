@@ -59,6 +59,19 @@ def test_a_flag_keeps_a_file_and_so_does_the_work_that_has_begun_with_it(root):
     gb.fit(root / "data", recipe, init=root / "both", out=root / "begun")
     assert files_of(root, root / "both", init=root / "both", out="begun") == [AUDIO]
     assert files_of(root, root / "begun") == [AUDIO]
+    assert files_of(root, root / "begun", init=root / "both") == [AUDIO]
+
+
+def test_a_file_stays_with_a_note_if_the_encoder_of_the_source_would_not_fit(root, lines):
+    wider = TINY.with_settings({"modalities": ("rgb", "logmel"), "model.visual_width": 4})
+    gb.fit(root / "data", wider, out=root / "wider")
+    assert files_of(root, root / "both", init=root / "wider") == [VISUAL]
+    assert any("the encoder of --init has another model.visual_width" in line for line in lines)
+
+
+def test_the_files_of_a_configuration_are_the_users_choice_which_the_refusal_names(root, tmp_path):
+    with pytest.raises(gb.InputError, match=f"set {VISUAL} and {AUDIO} to None"):
+        gb.fit(root / "data", gb.load_run(root / "both").config, init=root / "both", out=tmp_path)
 
 
 def test_one_file_for_frames_and_flow_stays_with_a_note_if_the_source_has_only_one(root, lines):

@@ -18,7 +18,7 @@ from gblend.storage.files import delete, list_directory
 from tests.gblend.api.test_unfinished_run import CONFIG, VECTORS, assert_same_model, files, train_until
 from tests.support.feature_tables import CLASSES, SPLITS
 from tests.support.gloo_workers import run_on_workers
-from tests.support.interrupted_runs import after_update
+from tests.support.interrupted_runs import after_update, stop_before
 from tests.support.recorded_steps import TINY, single_labels, write_timed_clips
 
 pytestmark = pytest.mark.in_process
@@ -78,6 +78,7 @@ def test_evaluate_predict_and_init_take_it_and_only_a_stopped_run_is_called_unfi
 
 def test_a_run_that_starts_anew_moves_the_former_models_aside(lines):
     gb.fit("data", CONFIG, out="run", compute=gb.ComputeConfig(keep_every=2))
+    train_until(1, out="child", init="run/epochs/4")
     Path("run/epochs/notes.txt").write_text("mine")
     before = {path.relative_to("run/epochs"): stored for path, stored in files("run/epochs").items()}
     del before[Path("notes.txt")]
@@ -86,8 +87,18 @@ def test_a_run_that_starts_anew_moves_the_former_models_aside(lines):
     gb.fit("data", CONFIG, seed=1, out="run", compute=gb.ComputeConfig(keep_every=4))
     assert kept("run") == ["4", "former-1", "notes.txt"]
     assert {path.relative_to("run/epochs/former-1"): x for path, x in files("run/epochs/former-1").items()} == before
-    assert any(line.endswith("run/epochs/former-1") for line in lines)
+    assert any("have moved to" in line and "run/epochs/former-1;" in line for line in lines)
     assert_same_model("run/epochs/4", "run")
+    continued = gb.fit("data", CONFIG, init="run/epochs/former-1/4", out="child")
+    assert_same_model(continued.path, gb.fit("data", CONFIG, init="run/epochs/former-1/4", out="at once").path)
+
+
+def test_a_run_that_is_stopped_in_its_refit_gives_the_epoch_that_it_has_chosen():
+    config = CONFIG.with_settings({"epochs": 9, "patience": 1, "blend.refit_epochs": 1})
+    stop_before(lambda: gb.fit("data", config, method="equal", out="run", compute=EVERY_EPOCH), "scores: score")
+    stopped = gb.load_run("run", unfinished=True).path
+    assert stopped.endswith(f"epochs/{len(kept('run')) - 1}")
+    assert_same_model(stopped, gb.fit("data", config, out="run").path)
 
 
 def test_a_run_that_resumes_before_a_kept_epoch_moves_only_the_later_ones():
