@@ -8,6 +8,7 @@ import hashlib
 import multiprocessing
 from collections.abc import Sequence
 from multiprocessing.context import get_spawning_popen
+from multiprocessing.reduction import ForkingPickler
 from typing import Any
 
 
@@ -20,7 +21,10 @@ class HashedFiles:
         self._slots = _new_slots(len(shards) * len(files)) if slots is None else slots
 
     def __reduce__(self) -> tuple[type, tuple[object, ...]]:
-        # Shared memory reaches only a process that is being started. Any other copy begins anew.
+        return HashedFiles, (tuple(self._shards), self._files)  # A copy begins anew.
+
+    def reduce_for_process(self) -> tuple[type, tuple[object, ...]]:
+        """Add the shared memory for a process that is being started. Only multiprocessing's own pickler can pass it."""
         slots = None if get_spawning_popen() is None else self._slots
         return HashedFiles, (tuple(self._shards), self._files, slots)
 
@@ -34,6 +38,9 @@ class HashedFiles:
 
     def _position(self, shard: str, file: str) -> int:
         return self._shards[shard] * len(self._files) + self._files.index(file)
+
+
+ForkingPickler.register(HashedFiles, HashedFiles.reduce_for_process)
 
 
 def _new_slots(count: int) -> Any:

@@ -110,3 +110,21 @@ def test_a_damaged_test_split_stops_a_run_before_it_trains(clips, tmp_path):
     with pytest.raises(gb.InputError, match=r"test/00000/pose\.arrow is damaged"):
         gb.fit(clips.data, ON_FEATURES, method="uni:pose", out=tmp_path / "run", compute=compute)
     assert not (tmp_path / "run/history.jsonl").exists()
+
+
+class PickledByItself:
+    """As a wrapper that uses cloudpickle does."""
+
+    def __init__(self, files):
+        self.files = files
+
+    def __reduce__(self):
+        return pickle.loads, (pickle.dumps(self.files),)
+
+
+def test_another_pickler_can_pass_it_to_a_process_that_is_being_started():
+    files = PickledByItself(HashedFiles(["a"], ["x"]))
+    process = multiprocessing.get_context("spawn").Process(target=id, args=(files,))
+    process.start()
+    process.join()
+    assert process.exitcode == 0
