@@ -211,7 +211,7 @@ def compare_methods(comparison: gb.Comparison, annotations: Path, data: str = ""
         if leaked := trained.intersection(clips["clip_id"]):
             print(f"{directory} has trained on {len(leaked)} of these segments, so its accuracies are too high.")
         table = accuracies(clips, annotations, trained).drop(index="unseen by this run", columns="segments")
-        rows.append(table.stack().rename(run.method))
+        rows.append(pd.Series(table.stack(), name=run.method))
     by_method = pd.DataFrame(rows).groupby(level=0, sort=False)
     table = pd.DataFrame(by_method.mean())
     table["runs", ""] = by_method.size()
