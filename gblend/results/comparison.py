@@ -242,7 +242,7 @@ def guess_of(
         labels = _joint_labels([*tasks.values()])
         if labels is not None and (labels.ndim == 1 or labels.any()):
             by_fold[run.result.fold] = labels
-    methods = sum(not table.label(row).is_mostly_trained for row in table.rows)
+    methods = max(1, sum(not table.label(row).is_mostly_trained for row in table.rows))
     return guess(list(by_fold.values()), table.metric, methods=methods) if by_fold else None
 
 

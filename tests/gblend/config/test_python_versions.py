@@ -10,8 +10,9 @@ from gblend.config import ModelConfig
 from gblend.config.code_checksum import checksum_of_code
 from gblend.config.code_statements import statements_of
 from gblend.config.custom_code import accepted_keywords
+from gblend.config.overrides import check_overrides
 from gblend.networks.make_model import make_model
-from gblend.training.step_hooks import check_hook, overriding
+from gblend.training.step_hooks import StepHook, overriding
 
 needs_3_14 = pytest.mark.skipif(sys.version_info < (3, 14), reason="the code needs Python 3.14")
 
@@ -43,7 +44,7 @@ def run_cell(monkeypatch, source):
 @needs_3_14
 def test_annotations_of_custom_code_may_have_undefined_names(monkeypatch):
     hook = run_cell(monkeypatch, UNDEFINED_ANNOTATIONS).Hook()
-    check_hook(hook)
+    check_overrides(hook, StepHook)
     assert overriding([hook], "loss_weights") == [hook]
     assert accepted_keywords("method", "cell:Settings", ["scale", "epochs"]) == ["scale"]
     assert make_model(("rgb", "logmel"), 3, ModelConfig(fusion="cell:fusion"), seed=0).fusion.output_dim == 64
