@@ -195,8 +195,8 @@ def epic_kitchens(directory):
 @pytest.mark.in_process
 def test_the_guide_for_audioset_leads_from_the_download_to_the_report(tmp_path, capsys):
     """That of Kinetics runs on a cluster, in tests/jobs/test_submit_search.py."""
-    for name in audioset(tmp_path, (4, 6, 3)):
-        ordinary_clip(tmp_path / "videos" / f"{name}.mp4")
+    for at, name in enumerate(audioset(tmp_path, (4, 6, 3))):
+        ordinary_clip(tmp_path / "videos" / f"{name}.mp4", hz=300.0 + 10 * at)
     manifest, preprocess, inspect, compare, evaluate, *_ = guide_commands("audioset", tmp_path)
     assert inspect == guide_commands("kinetics", tmp_path)[2], "which its test runs"
     run_commands([manifest, preprocess, compare, evaluate], capsys)

@@ -14,6 +14,7 @@ from gblend.config.model_config import FINE_TUNING
 from gblend.methods import Method, RunSpec, find_method, is_custom, with_needed_runs
 from gblend.methods.average import Average
 from gblend.methods.base import Unimodal
+from gblend.methods.mmpareto import MMParetoMethod
 from gblend.methods.own_settings import SETTINGS, with_own_settings
 from gblend.methods.planning import METHOD_SETTINGS, ignored_by_solver
 from gblend.schemas.features import STORED_MODALITIES
@@ -33,7 +34,7 @@ FUSION_SETTINGS = {
     "tokens": ["model.token_layers", "model.token_heads"],
 }
 
-ON_ENCODERS = ("encoder_rates", "ogm_alpha", "ogm_last_epoch", "ogm_noise", "rivals", "pareto_gain", "teacher_strength")
+ON_ENCODERS = ("encoder_rates", "ogm_alpha", "ogm_last_epoch", "ogm_noise", "pareto_gain", "teacher_strength")
 """Fields of `BlendConfig` that act only on the gradients or the learning rates of encoders."""
 
 
@@ -198,6 +199,9 @@ def _of_rules(method: Method, config: TrainConfig, facts: RunFacts) -> Unused:
     idle = idle_rules(config.to_json())
     yield idle & {"keep_epoch_0"}, "without --model.head-init regression"
     yield idle & {"stand_in"}, "without --missing zero, or with --modality-dropout"
+    # The former variant of MMPareto also has other loss weights.
+    if not facts.trains_encoders and not isinstance(method, MMParetoMethod):
+        yield ["blend.rivals"], "with frozen encoders"
     if facts.groups_are_videos:
         yield ["blend.holdout_by"], "where every group is one video"
     if facts.has_val and not (config.blend.holdout_share or method.estimates_weights):

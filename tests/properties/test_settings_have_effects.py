@@ -261,7 +261,11 @@ CASES = [
 ]
 
 
-@pytest.mark.parametrize(("name", "setting", "value"), share(CASES, 7), ids=str)
+@pytest.mark.parametrize(
+    ("name", "setting", "value"),
+    [*share(CASES, 7), ("mmpareto without encoders", "blend.rivals", "former")],
+    ids=str,
+)
 def test_a_setting_changes_the_result_or_the_job_says_that_it_has_no_effect(name, setting, value, trials):
     changed = trials.outcome(SETUPS[name], {setting: value})
     is_same = changed.result == trials.unchanged(SETUPS[name]).result
